@@ -175,6 +175,9 @@ pub const SENDER_BACKOFF_MAX: Millis = Millis(5_000);
 pub const SENDER_BATCH_WAIT_MAX: Millis = Millis(5_000);
 /// Age of samples that arrive on time: a scrape up to its usual timeout, and the wait of a batch.
 pub const SENDER_LAG_MAX: Millis = Millis(10_000 + SENDER_BATCH_WAIT_MAX.0);
+/// A source that has sent no `up` for this long has stopped sending it, and its other samples show
+/// again how far it has come. Twice the longest interval that Prometheus' lookback allows.
+pub const UP_TIMEOUT: Millis = Millis(600_000);
 /// The gaps between a source's requests are remembered for one to two of these periods, and at
 /// least until its next request.
 pub const PAUSE_HISTORY_WINDOW: Millis = Millis(300_000);

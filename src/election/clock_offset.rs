@@ -22,9 +22,20 @@ const STABLE_WITHIN_MS: u64 = 2_000;
 /// Smallest offset at which a clock is reported as wrong.
 pub const REPORTABLE_CLOCK_OFFSET_MIN: Millis = Millis(5_000);
 
+/// The samples from which a source's clock is read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClockBasis {
+    /// The source has sent no `up`, or its requests are not decoded. An exporter with its own
+    /// timestamps can mislead the estimate.
+    #[default]
+    AnySample,
+    Up,
+}
+
 /// Estimates how far a source's clock is ahead of ours, from the timestamps of its samples.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClockOffset {
+    basis: ClockBasis,
     /// Sample timestamp minus arrival time, for the latest requests.
     readings: [i64; READINGS],
     count: usize,
@@ -43,6 +54,14 @@ struct LowerOffsetCandidate {
 }
 
 impl ClockOffset {
+    /// Starts anew when the readings begin to come from `up`, so that earlier ones have no vote.
+    pub fn on_basis(&mut self, basis: ClockBasis) {
+        if (self.basis, basis) == (ClockBasis::AnySample, ClockBasis::Up) {
+            *self = ClockOffset::default();
+        }
+        self.basis = basis;
+    }
+
     /// Returns whether it is time for another reading.
     pub fn is_due(&self, now: Millis) -> bool {
         self.count == 0 || now.since(self.read_at) >= READING_EVERY

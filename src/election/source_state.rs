@@ -10,8 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use crossbeam::utils::CachePadded;
 
-use crate::base::limits::RESTART_PROMOTION_GRACE;
+use crate::base::limits::{RESTART_PROMOTION_GRACE, UP_TIMEOUT};
 use crate::base::time::{Millis, UnixMillis};
+use crate::election::clock_offset::ClockBasis;
 use crate::election::expiry::Presence;
 use crate::election::group_view::HeardSource;
 use crate::election::inherited::InheritedSource;
@@ -20,6 +21,7 @@ use crate::election::refusals::RefusalLog;
 use crate::election::source::{GroupId, Payload, SourceId, SourceName, Weight};
 use crate::election::tenant_hints::{CredentialLog, DestinationLog};
 use crate::wire::http::head::Persistence;
+use crate::wire::remote_write::samples::Reading;
 
 /// Value of `attached_connections` for a forgotten source: no connection may attach any more.
 const ATTACHED_FORGOTTEN: u32 = u32::MAX;
@@ -29,6 +31,9 @@ const NEVER: u64 = u64::MAX;
 
 /// Marks a missing clock offset or clock reading.
 const NO_OFFSET: i64 = i64::MIN;
+
+/// Value of `last_up_at` while the source is not known to send `up`.
+const NO_UP: i64 = i64::MIN;
 
 /// The state of a source that all threads share: its connections, activity and timeouts.
 #[derive(Debug)]
@@ -58,8 +63,14 @@ pub struct SourceState {
     failover_timeout: AtomicU64,
     /// The current silence timeout, or [`NEVER`].
     lost_after: AtomicU64,
-    /// The estimated clock offset in milliseconds, or [`NO_OFFSET`].
+    /// The clock offset in milliseconds as read from `up` or inherited, or [`NO_OFFSET`].
     clock_offset: AtomicI64,
+    /// The clock offset as read from other samples, or [`NO_OFFSET`].
+    guessed_offset: AtomicI64,
+    /// How far the first `up` was ahead of its arrival; at least 0. It caps `guessed_offset`.
+    first_up_ahead_ms: AtomicI64,
+    /// Arrival of the last `up` in Unix milliseconds, to within a second; or [`NO_UP`].
+    last_up_at: AtomicI64,
     address: ArcSwap<SocketAddr>,
     /// When the grace period began in which a source of another node may reconnect to this one.
     expected_since: AtomicU64,
@@ -98,6 +109,20 @@ struct CoreActivity {
 impl CoreActivity {
     fn new() -> CoreActivity {
         CoreActivity { clock_reading: AtomicI64::new(NO_OFFSET), ..CoreActivity::default() }
+    }
+
+    /// Takes a sample that has just arrived as a sign of the source's progress and of its clock.
+    fn on_sample(&self, time: UnixMillis, unix_now: UnixMillis) {
+        self.on_progress(time, unix_now);
+        let ahead_ms = time.0.saturating_sub(unix_now.0);
+        // Relaxed: it guards no other data. If this races with the ticker, either reading will do.
+        self.clock_reading.store(ahead_ms.max(NO_OFFSET + 1), Ordering::Relaxed);
+    }
+
+    fn on_progress(&self, time: UnixMillis, unix_now: UnixMillis) {
+        // Relaxed: the value has one writer and guards no other data.
+        let known = self.newest_sample.load(Ordering::Relaxed);
+        self.newest_sample.store(known.max(time.min(unix_now).0), Ordering::Relaxed);
     }
 }
 
@@ -145,6 +170,9 @@ impl SourceState {
             failover_timeout: AtomicU64::new(RESTART_PROMOTION_GRACE.0),
             lost_after: AtomicU64::new(NEVER),
             clock_offset: AtomicI64::new(NO_OFFSET),
+            guessed_offset: AtomicI64::new(NO_OFFSET),
+            first_up_ahead_ms: AtomicI64::new(0),
+            last_up_at: AtomicI64::new(NO_UP),
             address: ArcSwap::from_pointee(heard.1),
             expected_since: AtomicU64::new(0),
             expected_within: AtomicU64::new(0),
@@ -421,13 +449,58 @@ impl SourceState {
         }
     }
 
-    /// Records the newest sample timestamp of a request that has just arrived.
-    pub fn on_sample(&self, core: usize, newest: UnixMillis, unix_now: UnixMillis) {
-        let (traces, ahead_ms) = (&self.cores[core], newest.0.saturating_sub(unix_now.0));
-        // Relaxed: the values guard no data. If this races with the ticker, either reading will do.
-        let known = traces.newest_sample.load(Ordering::Relaxed);
-        traces.newest_sample.store(known.max(newest.min(unix_now).0), Ordering::Relaxed);
-        traces.clock_reading.store(ahead_ms.max(NO_OFFSET + 1), Ordering::Relaxed);
+    /// Reads the source's clock and progress from a request that has just arrived.
+    ///
+    /// An exporter may set its own timestamps, but `up` has the scraper's. So once a source has sent
+    /// `up`, no other sample counts. Until then the middle sample does.
+    pub fn on_decoded(&self, core: usize, reading: &Reading, unix_now: UnixMillis) {
+        let Some(middle) = reading.samples.get(reading.samples.len() / 2) else { return };
+        match (reading.last_up, self.last_up_at()) {
+            (Some(up), _) => self.on_up(core, up, unix_now),
+            (None, None) => self.cores[core].on_sample(middle.time, unix_now),
+            // Otherwise a source that has lost its last target would exceed `--max-lag` for good.
+            (None, Some(at)) if at.after(UP_TIMEOUT) < unix_now => {
+                self.cores[core].on_progress(middle.time, unix_now);
+            }
+            (None, Some(_)) => {}
+        }
+    }
+
+    /// Records the first timestamp of a request that is forwarded without decoding. No `up` is seen
+    /// in such requests, so any sample counts again.
+    pub fn on_unread(&self, core: usize, first: UnixMillis, unix_now: UnixMillis) {
+        if self.last_up_at().is_some() {
+            // Relaxed: `NO_UP` guards no other data.
+            self.last_up_at.store(NO_UP, Ordering::Relaxed);
+        }
+        self.cores[core].on_sample(first, unix_now);
+    }
+
+    fn on_up(&self, core: usize, up: UnixMillis, unix_now: UnixMillis) {
+        let before = self.last_up_at();
+        if before.is_none() {
+            // Relaxed: the store to `last_up_at` publishes these values.
+            let ahead_ms = up.0.saturating_sub(unix_now.0).max(0);
+            self.first_up_ahead_ms.store(ahead_ms, Ordering::Relaxed);
+            self.cores.iter().for_each(|it| it.clock_reading.store(NO_OFFSET, Ordering::Relaxed));
+        }
+        // Coarse: all cores share the cache line.
+        if before.is_none_or(|at| at.0.abs_diff(unix_now.0) >= 1000) {
+            // Release: see `last_up_at`.
+            self.last_up_at.store(unix_now.0, Ordering::Release);
+        }
+        self.cores[core].on_sample(up, unix_now);
+    }
+
+    fn last_up_at(&self) -> Option<UnixMillis> {
+        // Acquire: a thread that sees the first `up` sees its cap, and no reading from before it.
+        let at = self.last_up_at.load(Ordering::Acquire);
+        (at != NO_UP).then_some(UnixMillis(at))
+    }
+
+    /// Returns which samples the clock readings currently come from.
+    pub fn clock_basis(&self) -> ClockBasis {
+        if self.last_up_at().is_some() { ClockBasis::Up } else { ClockBasis::AnySample }
     }
 
     /// Takes a new clock reading: sample timestamp minus arrival time. `turn` rotates through the
@@ -435,7 +508,7 @@ impl SourceState {
     pub fn take_clock_reading(&self, turn: u64) -> Option<i64> {
         let from = (turn % self.cores.len().max(1) as u64) as usize;
         let of = |core: &CachePadded<CoreActivity>| {
-            // Relaxed: see `on_sample`.
+            // Relaxed: see `CoreActivity::on_sample`.
             let ahead_ms = core.clock_reading.swap(NO_OFFSET, Ordering::Relaxed);
             (ahead_ms != NO_OFFSET).then_some(ahead_ms)
         };
@@ -445,16 +518,33 @@ impl SourceState {
     /// Returns the estimated clock offset, if known. Positive means that the source's clock is
     /// ahead. A few seconds below zero are normal, because samples wait to be sent.
     pub fn clock_offset_ms(&self) -> Option<i64> {
-        // Relaxed: it guards no other data.
-        let offset_ms = self.clock_offset.load(Ordering::Relaxed);
-        (offset_ms != NO_OFFSET).then_some(offset_ms)
+        match (load_offset(&self.guessed_offset), self.clock_basis()) {
+            (None, _) => load_offset(&self.clock_offset),
+            (guessed, ClockBasis::AnySample) => guessed,
+            // The guess may be an exporter's clock, and an estimate from `up` takes two scrapes.
+            (Some(guessed), ClockBasis::Up) => {
+                // Relaxed: see `on_up`.
+                Some(guessed.min(self.first_up_ahead_ms.load(Ordering::Relaxed)))
+            }
+        }
+    }
+
+    /// Publishes the ticker's estimate. A guess or an inherited offset stays until `up` has given
+    /// an estimate.
+    pub fn on_clock_estimate(&self, offset_ms: Option<i64>, basis: ClockBasis) {
+        match (basis, offset_ms) {
+            (ClockBasis::Up, None) => {}
+            (ClockBasis::Up, Some(_)) => self.set_clock_offset_ms(offset_ms),
+            (ClockBasis::AnySample, _) => {
+                store_offset(&self.guessed_offset, offset_ms);
+                store_offset(&self.clock_offset, None);
+            }
+        }
     }
 
     pub fn set_clock_offset_ms(&self, offset_ms: Option<i64>) {
-        // Relaxed: it guards no other data. Read first: the cache line is shared.
-        if self.clock_offset_ms() != offset_ms {
-            self.clock_offset.store(offset_ms.unwrap_or(NO_OFFSET), Ordering::Relaxed);
-        }
+        store_offset(&self.clock_offset, offset_ms);
+        store_offset(&self.guessed_offset, None);
     }
 
     /// Returns the newest sample timestamp on any core. Future timestamps are capped at their
@@ -506,9 +596,36 @@ impl SourceState {
     }
 }
 
+fn load_offset(offset: &AtomicI64) -> Option<i64> {
+    // Relaxed: it guards no other data.
+    Some(offset.load(Ordering::Relaxed)).filter(|it| *it != NO_OFFSET)
+}
+
+fn store_offset(offset: &AtomicI64, offset_ms: Option<i64>) {
+    // Relaxed: it guards no other data. Read first: the cache line is shared.
+    if load_offset(offset) != offset_ms {
+        offset.store(offset_ms.unwrap_or(NO_OFFSET), Ordering::Relaxed);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::remote_write::protocol::{Protocol, STALE_MARKER};
+    use crate::wire::remote_write::samples::SampleReader;
+    use crate::wire::remote_write::series::SeriesHasher;
+    use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+
+    /// Hands the source a request with these names, timestamps and values, which arrives at `now`.
+    fn push(source: &SourceState, samples: &[(&str, i64, f64)], now: i64) {
+        let mut request = WriteRequestBuilder::new();
+        for &(name, timestamp_ms, value) in samples {
+            request.push(&[("__name__", name)], &[Sample { value, timestamp_ms }]);
+        }
+        let mut reader = SampleReader::new(SeriesHasher::new(1));
+        let reading = reader.read(Protocol::V1, &request.finish(), &[], 1 << 20);
+        source.on_decoded(0, &reading.expect("well-formed"), UnixMillis(now));
+    }
 
     fn source() -> SourceState {
         let address = SocketAddr::from(([10, 0, 0, 1], 1));
@@ -580,12 +697,48 @@ mod tests {
     fn a_reading_of_the_clock_is_taken_once_and_from_each_core_in_turn() {
         let source = source();
         assert_eq!((source.take_clock_reading(0), source.clock_offset_ms()), (None, None));
-        source.on_sample(0, UnixMillis(70_000), UnixMillis(10_000));
-        source.on_sample(1, UnixMillis(9_000), UnixMillis(10_000));
+        source.on_unread(0, UnixMillis(70_000), UnixMillis(10_000));
+        source.on_unread(1, UnixMillis(9_000), UnixMillis(10_000));
         assert_eq!(source.take_clock_reading(1), Some(-1_000));
         assert_eq!(source.take_clock_reading(1), Some(60_000));
         assert_eq!(source.take_clock_reading(2), None);
         source.set_clock_offset_ms(Some(60_000));
+        assert_eq!(source.clock_offset_ms(), Some(60_000));
+    }
+
+    #[test]
+    fn once_a_source_has_sent_up_no_other_sample_shows_its_clock_or_its_progress() {
+        let source = source();
+        let seen = || (source.take_clock_reading(0), source.newest_sample().map(|it| it.0));
+        let marker = f64::from_bits(STALE_MARKER);
+        push(&source, &[("up", 1, marker), ("a", 900, 1.0), ("b", 2, 1.0)], 1_000);
+        assert_eq!(seen(), (Some(-100), Some(900)), "without `up`, the middle sample counts");
+        push(&source, &[("up", 2_000, 0.0), ("a", 99_000, 1.0), ("b", 3, 1.0)], 9_000);
+        assert_eq!(seen(), (Some(-7_000), Some(2_000)));
+        push(&source, &[("a", 99_000, 1.0)], 10_000);
+        assert_eq!(seen(), (None, Some(2_000)));
+        let later = 10_000 + UP_TIMEOUT.0 as i64;
+        push(&source, &[("a", later, 1.0)], later);
+        assert_eq!(seen(), (None, Some(later)), "it has no targets any more");
+        source.on_unread(0, UnixMillis(later + 1), UnixMillis(later + 2));
+        assert_eq!(seen(), (Some(-1), Some(later + 1)));
+    }
+
+    #[test]
+    fn the_first_up_overrules_a_guessed_offset_at_once_and_not_an_inherited_one() {
+        for (up, offset_ms) in [(900, 0), (60_000, 59_000), (900_000, 120_000)] {
+            let source = source();
+            source.on_unread(1, UnixMillis(121_000), UnixMillis(1_000));
+            source.on_clock_estimate(Some(120_000), ClockBasis::AnySample);
+            push(&source, &[("up", up, 1.0)], 1_000);
+            source.on_clock_estimate(None, ClockBasis::Up);
+            assert_eq!(source.clock_offset_ms(), Some(offset_ms));
+            assert_eq!(source.take_clock_reading(1), Some(up - 1_000));
+        }
+        // After a restart, `up` is as old as the backlog.
+        let source = source();
+        source.set_clock_offset_ms(Some(60_000));
+        push(&source, &[("up", 1_000, 1.0)], 300_000);
         assert_eq!(source.clock_offset_ms(), Some(60_000));
     }
 

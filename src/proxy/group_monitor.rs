@@ -92,11 +92,13 @@ impl GroupMonitor {
                 pauses.set_scrape_interval(interval);
             }
             presence = pauses.on_presence(now, presence);
+            let basis = source.clock_basis();
+            clock.on_basis(basis);
             if clock.is_due(now)
                 && let Some(ahead_ms) = source.take_clock_reading(now.0)
             {
                 clock.on_reading(ahead_ms, now);
-                source.set_clock_offset_ms(clock.offset_ms());
+                source.on_clock_estimate(clock.offset_ms(), basis);
             }
             self.candidates.push(Candidate {
                 heard: source.heard(),

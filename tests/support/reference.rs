@@ -344,6 +344,9 @@ fn check_reading(
     }
     assert_eq!(reading.samples, expected.samples);
     assert_eq!(reading.counts, expected.counts);
+    let up =
+        expected.samples.iter().rfind(|it| it.role == Role::Up && it.kind != Kind::StaleMarker);
+    assert_eq!(reading.last_up, up.map(|it| it.time));
     assert_eq!(reading.exemplar_series, expected.exemplar_series);
     assert_eq!(reading.exemplar_places, expected.exemplar_places);
     assert_eq!(reading.has_metadata, expected.has_metadata);

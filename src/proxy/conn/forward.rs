@@ -103,7 +103,7 @@ impl SourceConn {
         let (core, limit) = (&self.core, self.core.config().decoded_bytes_max);
         if let Some(first) = first_timestamp(protocol, self.content(body), limit, &mut Vec::new()) {
             let source = self.resolver.source();
-            source.on_sample(core.handle.index, UnixMillis(first), core.clock.unix_now());
+            source.on_unread(core.handle.index, UnixMillis(first), core.clock.unix_now());
         }
     }
 

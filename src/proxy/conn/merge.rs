@@ -261,10 +261,7 @@ impl Arrival {
         let reading = opened.as_mut().and_then(|it| it.reading.take());
         let counts = reading.as_ref().map(|reading| reading.counts);
         match &reading {
-            // Use the middle sample, so that one target with its own timestamps does not distort
-            // the estimate of the source's clock.
-            Some(reading) => (reading.samples.get(reading.samples.len() / 2).iter())
-                .for_each(|middle| source.on_sample(core.index, middle.time, at.unix_now)),
+            Some(reading) => source.on_decoded(core.index, reading, at.unix_now),
             None => core.counters.add(Counter::Unreadable, 1),
         }
         let intake = ledger.on_request((seat, source), request, reading, *path, at);

@@ -81,6 +81,8 @@ pub struct Reading {
     /// All samples and histograms in the order of the body. A sample's index is its place.
     pub samples: Vec<Sample>,
     pub counts: Counts,
+    /// Timestamp of the last sample of `up` in the body that is not a stale marker.
+    pub last_up: Option<UnixMillis>,
     /// Series entries with exemplars but no sample or histogram, in the order of the body.
     pub exemplar_series: Vec<SeriesId>,
     /// The number of samples that stand before each of those entries.
@@ -261,8 +263,10 @@ impl<'b> RequestParser<'_, 'b> {
             value: RoughValue::of_bits(bits),
         });
         self.on_identified(series, &identified)?;
-        if role == Role::Alert {
-            self.add_alert(series, id)?;
+        match role {
+            Role::Alert => self.add_alert(series, id)?,
+            Role::Up => self.note_up(self.reading.samples.len() - 1),
+            _ => {}
         }
         Ok(())
     }
@@ -314,10 +318,19 @@ impl<'b> RequestParser<'_, 'b> {
             let kind = if is_plain_zero { Kind::Value } else { sample.kind };
             *sample = Sample { series: id, target, kind, role, ..*sample };
         }
-        if role == Role::Alert {
-            self.add_alert(series, id)?;
+        match role {
+            Role::Alert => self.add_alert(series, id)?,
+            Role::Up => self.note_up(place),
+            _ => {}
         }
         Ok(())
+    }
+
+    /// Updates `last_up` from the series of `up` whose samples begin at `place`.
+    #[cold]
+    fn note_up(&mut self, place: usize) {
+        let last = self.reading.samples[place..].iter().rfind(|it| it.kind != Kind::StaleMarker);
+        self.reading.last_up = last.map(|it| it.time).or(self.reading.last_up);
     }
 
     /// Appends a sample without its series id, because more labels may follow it. A zero is marked

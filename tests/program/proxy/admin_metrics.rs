@@ -9,6 +9,7 @@ use crate::proxy::admin::*;
 use crate::proxy::cluster::{ask, node, ports};
 use crate::proxy::fan::{always, config, no_write, opaque, quick, stanza};
 use crate::proxy::handover::{await_hand_overs, now_ms, write};
+use crate::proxy::storage::{request, scrape};
 use crate::support::*;
 
 fn metrics_of(proxy: &Proxy) -> String {
@@ -294,6 +295,31 @@ fn a_clock_that_is_ahead_is_measured_and_counted_as_a_fault() {
         offset.is_some_and(|offset| (50.0..=60.0).contains(&offset))
     });
     assert_eq!(value(&metrics_of(&proxy), "highlander_faults{kind=\"clock_off\"}"), Some(1.0));
+    proxy.running.stop();
+}
+
+#[test]
+fn an_exporter_whose_clock_is_ahead_passes_for_the_source_only_until_up_is_read() {
+    let endpoint = Endpoint::storage();
+    let proxy = with_admin_and(&endpoint, |cli| {
+        quick(cli);
+        cli.hold_window = Some("3s".into());
+    });
+    let (mut a, mut b) = (proxy.connect(), proxy.connect());
+    let sample = "highlander_source_clock_offset_seconds{tenant=\"\",group=\"\",source=\"a\"}";
+    let mut push_and_read_offset = || {
+        let message = [scrape(&["x", "y"], now_ms() + 60_000), scrape(&["up"], now_ms())].concat();
+        assert_eq!(a.ask(&request("a", 2, "", &message)).status, 204);
+        std::thread::sleep(Duration::from_millis(200));
+        value(&metrics_of(&proxy), sample)
+    };
+    // A source that has been alone for a hold window is forwarded without decoding.
+    until("the offset is guessed", || push_and_read_offset() > Some(50.0));
+    assert_eq!(b.ask(&request("b", 1, "", &scrape(&["up"], now_ms()))).status, 204);
+    for _ in 0..15 {
+        let offset = push_and_read_offset();
+        assert!(offset.is_some_and(|it| it <= 0.0), "{offset:?}");
+    }
     proxy.running.stop();
 }
 

@@ -196,7 +196,7 @@ impl Node {
     fn forward_unread(&mut self, id: u64, seat: &Arc<GroupState>, received: Received) {
         let Received { sender, push, source, core, .. } = received;
         let points = read(push.protocol(), push.body());
-        source.on_sample(core, UnixMillis(points[0].at), self.unix_now());
+        source.on_unread(core, UnixMillis(points[0].at), self.unix_now());
         source.on_sent(core);
         self.outs.push(Out::Learned(sender.group, News::Pushed(points)));
         self.send(Job::unread(id, seat, core, push));
@@ -214,7 +214,7 @@ impl Node {
         }
         let reading = self.body_reader.read(&push, None, &shared.aliases()).ok();
         let reading = reading.and_then(|opened| opened.reading).expect("it is well formed");
-        source.on_sample(core, reading.samples[reading.samples.len() / 2].time, at.unix_now);
+        source.on_decoded(core, &reading, at.unix_now);
         let intake = shared.ledger.lock_blocking().on_request(
             (seat, &source),
             &push,
