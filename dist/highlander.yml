@@ -50,6 +50,9 @@ hold_dir: /var/lib/highlander/hold
 # hold_window: 2m
 # hold_memory: 512MiB
 
+# The longest time that the promoted source waits while standbys fill a time in which it was away.
+# gap_wait: 10m
+
 # Several nodes. All need the same key: head -c 32 /dev/urandom | base64
 # cluster_bind: 10.0.0.1:6746
 # cluster_connect: [10.0.0.1:6746, 10.0.0.2:6746]

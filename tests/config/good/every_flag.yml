@@ -12,6 +12,7 @@ trust_weight: true
 max_body: 32MiB
 merge: source
 hold_window: 2m
+gap_wait: 10m
 hold_memory: 512MiB
 hold_dir: hold
 hold_dir_size: 2GiB
