@@ -74,7 +74,7 @@ groups:
       - alert: HighlanderSamplesMissed
         expr: >-
           sum by (job, instance, tenant, group, cause)
-            (increase(highlander_source_samples_missed_total{cause=~"late|throttled|denied"}[10m])) > 0
+            (increase(highlander_source_samples_missed_total{cause=~"late|throttled|denied|refused"}[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: 'Samples of group "{{ $labels.group }}" on {{ $labels.instance }} were not stored: {{ $labels.cause }}'

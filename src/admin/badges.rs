@@ -80,7 +80,7 @@ impl Badge {
     pub fn of_loss(loss: &Loss) -> Option<Badge> {
         use LossCause::*;
         match loss.cause {
-            Rejected | Denied | Throttled | Invalid => {
+            Rejected | Denied | Throttled | Invalid | Refused => {
                 Some(Badge(Severity::Missing, "samples are refused"))
             }
             Late | Dropped => Some(Badge(Severity::Missing, "samples are missing")),

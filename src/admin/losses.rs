@@ -25,6 +25,9 @@ pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
         LossCause::Silence => return None,
         LossCause::Late => "came too late to be stored".to_owned(),
         LossCause::Invalid => "were invalid".to_owned(),
+        LossCause::Refused => {
+            "were given up: they were a standby's, and an endpoint kept refusing them".to_owned()
+        }
         cause => format!("were {}", cause.name()),
     };
     let count = match (loss.samples, loss.requests) {

@@ -146,13 +146,14 @@ impl Summary<'_> {
 
 /// Words the amount of lost data as the start of a sentence, as in "Up to 12 samples are".
 fn describe_loss_amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
-    use LossCause::{Denied, Rejected, Throttled};
+    use LossCause::{Denied, Refused, Rejected, Throttled};
     if samples == 0 && requests == 0 {
         return "An unknown number of samples are".into();
     }
     // The count is an upper bound if the storage may have kept part of a request, or a replica may
     // have filled in.
-    let is_bound = lost.iter().any(|it| matches!(it.cause, Rejected | Denied | Throttled));
+    let is_bound =
+        lost.iter().any(|it| matches!(it.cause, Rejected | Denied | Throttled | Refused));
     let parts =
         [(samples, "sample"), (requests, "request")].into_iter().filter(|(count, _)| *count > 0);
     let parts: Vec<String> = parts.map(|(count, unit)| counted(count, unit)).collect();

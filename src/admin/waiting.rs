@@ -9,7 +9,9 @@ use crate::upstream::endpoint::{Endpoint, Waiting, WaitingPlace};
 
 /// Lists the requests that an endpoint has not taken, by source.
 pub fn waiting_for_endpoint(state: &AdminState, endpoint: &Endpoint) -> Vec<Waiting> {
-    let mut all = endpoint.history.waiting.by_source(state.clock.now());
+    let losses = &state.ledgers.context.losses;
+    let given_up_at = |source| losses.last_given_up(&state.known_sources.group_of(source)?);
+    let mut all = endpoint.history.waiting.by_source(given_up_at, state.clock.now());
     let upstreams = state.upstreams.load();
     if let Some(it) = upstreams.queues.iter().find(|it| it.endpoint == endpoint.name) {
         all.extend(it.queue.depth().waiting().iter().cloned());

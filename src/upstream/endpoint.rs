@@ -250,6 +250,7 @@ pub struct WaitingRequests(CopyOnWrite<Vec<Arc<FailedRequest>>>);
 struct FailedRequest {
     digest: u128,
     waiting: Waiting,
+    failed_at: UnixMillis,
     /// If no retry has been seen by this time, the source is assumed to have given up.
     forgotten_at: Millis,
 }
@@ -264,8 +265,8 @@ impl WaitingRequests {
             let place = all.iter().position(|it| it.digest == digest);
             let since = place.map_or(waiting.since, |place| all.swap_remove(place).waiting.since);
             if all.len() < WAITING_REQUESTS_MAX {
-                let waiting = Waiting { since, ..waiting.clone() };
-                all.push(Arc::new(FailedRequest { digest, waiting, forgotten_at }));
+                let (failed_at, waiting) = (waiting.since, Waiting { since, ..waiting.clone() });
+                all.push(Arc::new(FailedRequest { digest, waiting, failed_at, forgotten_at }));
             }
         });
     }
@@ -285,11 +286,20 @@ impl WaitingRequests {
         }
     }
 
-    pub fn by_source(&self, now: Millis) -> Vec<Waiting> {
+    /// Adds up the waiting requests. `given_up_at` returns when held samples of a source's group
+    /// were last given up. A held request is left out unless it has failed again since.
+    pub fn by_source(
+        &self,
+        given_up_at: impl Fn(SourceKey) -> Option<UnixMillis>,
+        now: Millis,
+    ) -> Vec<Waiting> {
+        let is_given_up = |it: &FailedRequest| {
+            it.waiting.place == WaitingPlace::Hold
+                && given_up_at(it.waiting.source) >= Some(it.failed_at)
+        };
         let all = self.0.load();
-        waiting_by_source(
-            all.iter().filter(|it| now < it.forgotten_at).map(|it| it.waiting.clone()),
-        )
+        let waiting = all.iter().filter(|it| now < it.forgotten_at && !is_given_up(it));
+        waiting_by_source(waiting.map(|it| it.waiting.clone()))
     }
 }
 
@@ -542,7 +552,10 @@ mod tests {
             all.on_failed(digest, waiting, Millis(now), Millis(now));
         };
         let shown = |now| -> Vec<(u64, i64)> {
-            all.by_source(Millis(now)).iter().map(|it| (it.requests, it.since.0)).collect()
+            all.by_source(|_| None, Millis(now))
+                .iter()
+                .map(|it| (it.requests, it.since.0))
+                .collect()
         };
         [(1, 100), (2, 200), (1, 300)].into_iter().for_each(|(digest, now)| fail(digest, now));
         assert_eq!(shown(300), [(2, 100)]);

@@ -21,7 +21,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 const EXAMPLES_MAX: usize = 3;
 /// Limit on the length of an example's labels. It is enough to recognise a series, and keeps a full
 /// list below a megabyte.
-const EXAMPLE_BYTES_MAX: usize = 240;
+pub const EXAMPLE_BYTES_MAX: usize = 240;
 
 /// Why samples did not reach the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,16 +37,19 @@ pub enum LossCause {
     Invalid,
     /// The sample arrived after later samples of its series were stored.
     Late,
-    /// A queue was full or damaged, or an operator has skipped a request in it.
+    /// An endpoint kept responding to a standby's samples with 5xx or 429, while it accepted the
+    /// promoted source's.
+    Refused,
+    /// A queue was full or damaged, or an operator has skipped queued or held samples.
     Dropped,
     /// No source of the group pushed. Sources that kept scraping send those samples later.
     Silence,
 }
 
 impl LossCause {
-    pub const ALL: [LossCause; 7] = {
+    pub const ALL: [LossCause; 8] = {
         use LossCause::*;
-        [Rejected, Denied, Throttled, Invalid, Late, Dropped, Silence]
+        [Rejected, Denied, Throttled, Invalid, Late, Refused, Dropped, Silence]
     };
 
     /// The name used in the status, in metrics and in the file of losses.
@@ -57,9 +60,16 @@ impl LossCause {
             LossCause::Throttled => "throttled",
             LossCause::Invalid => "invalid",
             LossCause::Late => "late",
+            LossCause::Refused => "refused",
             LossCause::Dropped => "dropped",
             LossCause::Silence => "silence",
         }
+    }
+
+    /// Returns the nearest cause that every release knows. Release 3806b5f discards the whole file
+    /// of losses if one `cause` in it is unknown, so a newer one is written as `exact_cause`.
+    fn compatible(self) -> LossCause {
+        if self == LossCause::Refused { LossCause::Rejected } else { self }
     }
 }
 
@@ -116,10 +126,13 @@ impl Loss {
     /// Serializes the loss for the file of losses and for other nodes.
     pub fn to_json(&self) -> Value {
         let mut json = json!({
-            "group": self.group, "cause": self.cause.name(), "endpoint": self.endpoint, "from": self.from.0,
+            "group": self.group, "cause": self.cause.compatible().name(), "endpoint": self.endpoint, "from": self.from.0,
             "to": self.to.0, "samples": self.samples, "requests": self.requests, "words": self.message,
             "examples": self.examples, "noted": self.noted.map(|noted| noted.0),
         });
+        if self.cause != self.cause.compatible() {
+            json["exact_cause"] = self.cause.name().into();
+        }
         if self.listed != self.from {
             json["listed"] = self.listed.0.into();
         }
@@ -132,9 +145,10 @@ impl Loss {
     pub fn from_json(json: &Value) -> Option<Loss> {
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let time = |value: &Value| value.as_i64().map(UnixMillis);
+        let cause = |value: &Value| LossCause::ALL.into_iter().find(|it| *value == it.name());
         Some(Loss {
             group: text(&json["group"][0]).zip(text(&json["group"][1])),
-            cause: LossCause::ALL.into_iter().find(|cause| json["cause"] == cause.name())?,
+            cause: cause(&json["exact_cause"]).or(cause(&json["cause"]))?,
             endpoint: text(&json["endpoint"]),
             from: time(&json["from"])?,
             to: time(&json["to"])?,
@@ -150,6 +164,13 @@ impl Loss {
 
     fn is_same_kind(&self, other: &Loss) -> bool {
         self.cause == other.cause && self.group == other.group && self.endpoint == other.endpoint
+    }
+
+    /// Returns whether both are copies of one entry. A node of an earlier release passes an entry
+    /// on without its exact cause.
+    fn is_same_entry(&self, other: &Loss) -> bool {
+        (self.listed, self.cause.compatible()) == (other.listed, other.cause.compatible())
+            && (&self.group, &self.endpoint) == (&other.group, &other.endpoint)
     }
 
     /// Sets the times of the samples. A wrong clock must not put a loss into the future.
@@ -245,6 +266,15 @@ impl LossList {
         all.iter().find(|it| it.group.as_ref() == Some(group)).map(|it| Loss::clone(it))
     }
 
+    /// Returns when this node last listed samples of the group that it had stopped retrying.
+    pub fn last_given_up(&self, group: &GroupLabels) -> Option<UnixMillis> {
+        let is_given_up = |it: &&Arc<Loss>| {
+            matches!(it.cause, LossCause::Refused | LossCause::Dropped)
+                && (&it.node, &it.endpoint, it.group.as_ref()) == (&None, &None, Some(group))
+        };
+        self.entries.load().all.iter().filter(is_given_up).filter_map(|it| it.noted).max()
+    }
+
     /// Records that no source of the group has pushed since `since`. The entry stays open until
     /// `end_silence`.
     pub fn begin_silence(&self, group: GroupLabels, since: UnixMillis) {
@@ -304,9 +334,9 @@ impl LossEntries {
     /// Returns the index of our copy of a reported entry, if any, and the entry's new index.
     /// Returns `None` if the report adds nothing.
     fn place_for(&self, loss: &Loss) -> Option<(Option<usize>, usize)> {
-        let known =
-            self.all.iter().position(|it| it.listed == loss.listed && it.is_same_kind(loss));
-        let extent = |it: &Loss| (it.noted, it.samples, it.requests);
+        let known = self.all.iter().position(|it| it.is_same_entry(loss));
+        let is_exact = |it: &Loss| it.cause != it.cause.compatible();
+        let extent = |it: &Loss| (it.noted, it.samples, it.requests, is_exact(it));
         let is_older = |it: &Arc<Loss>| it.noted.is_some() && it.noted < loss.noted;
         let place = self.all.iter().position(is_older).unwrap_or(self.all.len());
         let is_news = known.map_or(place < LOSSES_MAX, |at| extent(&self.all[at]) < extent(loss));
@@ -376,6 +406,21 @@ mod tests {
         };
         assert_eq!(listed(&leader), [(30, false)]);
         assert_eq!((listed(&other), other.changes()), (vec![(10, false), (30, true)], 3));
+    }
+
+    #[test]
+    fn a_new_cause_is_listed_once_though_an_earlier_release_passes_it_on_as_an_old_one() {
+        let refused = Loss { cause: LossCause::Refused, ..rejected("a", 1) };
+        let mut json = refused.to_json();
+        assert_eq!(Loss::from_json(&json).as_ref(), Some(&refused));
+        json["exact_cause"].take();
+        let passed_on = Loss::from_json(&json).expect("every release knows its cause");
+        assert_eq!(passed_on.cause, LossCause::Rejected);
+        for reports in [[&refused, &passed_on], [&passed_on, &refused]] {
+            let list = LossList::default();
+            reports.into_iter().for_each(|it| list.on_reported(it.clone()));
+            assert_eq!(list.all(), std::slice::from_ref(&refused));
+        }
     }
 
     #[test]

@@ -47,6 +47,7 @@ use crate::ledger::state::clocks::Clocks;
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::label_watch::{LabelWatch, WatchContext};
 use crate::ledger::state::sources::Slot;
+use crate::upstream::endpoint::LogRateLimit;
 use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::samples::{Alias, Reading, Sample};
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -230,8 +231,10 @@ struct Reports {
     timeline: Arc<Timeline>,
     /// The requests and counts of each source at the last report.
     last: BTreeMap<SourceId, (u64, SampleCounts)>,
-    /// The late and the throttled samples since the last report.
-    losses: [Option<NotedLoss>; 2],
+    /// The late, throttled, refused and skipped samples since the last report.
+    losses: [Option<NotedLoss>; 4],
+    /// Limits the log lines about refused samples, which may recur with every scrape.
+    refused_log_limit: LogRateLimit,
     /// Whether all sources are silent, as last reported to the loss list. `None` before that.
     is_silent: Option<bool>,
 }

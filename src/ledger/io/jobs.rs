@@ -69,7 +69,7 @@ impl Jobs {
     }
 
     /// Queues a look-up of these samples' labels. Losses bypass the limit: they are not requested
-    /// again, and there are at most two a second.
+    /// again, and there are at most four a second.
     pub fn name(&mut self, named: Named, request: &WriteRequest, content: OutgoingContent) {
         if self.label_lookups.len() < LABEL_LOOKUPS_MAX || matches!(named, Named::Loss(_)) {
             let (request, purpose) = (request.clone(), BodyJobPurpose::Name(named));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{LedgerDriver, NotedLoss, Reports};
+use crate::base::text::{counted, shortened};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::group_ledger::inspection::SeriesFacts;
@@ -13,13 +14,17 @@ use crate::ledger::io::jobs::Named;
 use crate::ledger::reports::missed::{ListedMisses, Missed};
 use crate::ledger::reports::timeline::Activity;
 use crate::ledger::rule::LedgerRole;
-use crate::upstream::loss_list::{GroupLabels, Loss, LossCause};
+use crate::upstream::loss_list::{EXAMPLE_BYTES_MAX, GroupLabels, Loss, LossCause};
 use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 const LATE_MESSAGE: &str = "they came after newer samples of their series were stored";
 const THROTTLED_MESSAGE: &str = "an endpoint answered 429, and their sender does not try again";
+const REFUSED_MESSAGE: &str = "an endpoint kept answering 5xx or 429 to these samples of a standby, \
+                               while it took the promoted source's";
+const SKIPPED_MESSAGE: &str =
+    "an endpoint did not take held samples, and an operator has skipped them";
 
 impl LedgerDriver {
     /// Updates the reports. Call this once a second.
@@ -121,10 +126,12 @@ impl LedgerDriver {
 
     /// Records the samples that were just given up, while their bodies are still available.
     pub(super) fn note_missed(&mut self) {
-        let ListedMisses { late, throttled, .. } = self.ledger.take_missed();
+        let ListedMisses { late, throttled, refused, skipped } = self.ledger.take_missed();
         let listed = [
             (late, LossCause::Late, LATE_MESSAGE),
             (throttled, LossCause::Throttled, THROTTLED_MESSAGE),
+            (refused, LossCause::Refused, REFUSED_MESSAGE),
+            (skipped, LossCause::Dropped, SKIPPED_MESSAGE),
         ];
         for (place, (Missed { samples, span, example }, cause, message)) in
             listed.into_iter().enumerate()
@@ -193,9 +200,23 @@ impl LedgerDriver {
                 self.shard_series.set_example(seat, example().unwrap_or_default());
             }
             Named::Loss(loss) => {
-                self.context.losses.add(Loss { examples: Vec::from_iter(example()), ..*loss });
+                let loss = Loss { examples: Vec::from_iter(example()), ..*loss };
+                if loss.cause == LossCause::Refused && self.reports.refused_log_limit.allows(now) {
+                    self.log_given_up(&loss);
+                }
+                self.context.losses.add(loss);
             }
         }
+    }
+
+    fn log_given_up(&self, Loss { samples, message, examples, .. }: &Loss) {
+        let (count, (tenant, group)) = (counted(*samples, "sample"), self.group_labels());
+        let example = shortened(examples.first().map_or("", String::as_str), EXAMPLE_BYTES_MAX);
+        self.context.log.warn(&format!(
+            "gave up {count} of group '{}' of tenant '{}', such as {example}: {message}",
+            group.escape_debug(),
+            tenant.escape_debug()
+        ));
     }
 
     /// Describes the state of a series for an operator.
