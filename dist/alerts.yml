@@ -95,6 +95,15 @@ groups:
           summary: '"{{ $labels.source }}" in group "{{ $labels.group }}" lacks {{ $value }} targets that a replica has'
           runbook: RUNBOOK.md#highlanderreplicalackstargets
 
+      - alert: HighlanderPromotedDelayed
+        # A sample may wait for --hold-window and 20 s more. Raise this limit if you raise that flag.
+        expr: highlander_promoted_delay_seconds > 180
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Data of the promoted source of group "{{ $labels.group }}" has waited on {{ $labels.instance }} for {{ $value | humanizeDuration }}'
+          runbook: RUNBOOK.md#highlanderpromoteddelayed
+
       - alert: HighlanderHoldFull
         expr: increase(highlander_requests_not_held_total[1m]) > 0
         for: 5m

@@ -34,6 +34,8 @@ tests:
       # Agents that share out their targets.
       - {series: 'highlander_source_targets_lacking{tenant="",group="",source="two",job="highlander",instance="a"}', values: '9x200'}
       - {series: 'highlander_faults{kind="lacking_targets",job="highlander",instance="a"}', values: '0x200'}
+      # A standby that hangs lets each sample wait for the whole window.
+      - {series: 'highlander_promoted_delay_seconds{tenant="",group="",job="highlander",instance="a"}', values: '140x200'}
       - {series: 'highlander_requests_not_held_total{job="highlander",instance="a"}', values: '4x200'}
       - {series: 'highlander_endpoint_failures_total{job="highlander",instance="a"}', values: '7x200'}
       - {series: 'highlander_queue_bytes{endpoint="e",job="highlander",instance="a"}', values: '4096x200'}
@@ -63,6 +65,7 @@ tests:
       - {eval_time: 40m, alertname: HighlanderSamplesMissed, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderLosses, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderReplicaLacksTargets, exp_alerts: []}
+      - {eval_time: 40m, alertname: HighlanderPromotedDelayed, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderHoldFull, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderEndpointFailing, exp_alerts: []}
       - {eval_time: 40m, alertname: HighlanderEndpointRejects, exp_alerts: []}
@@ -102,6 +105,7 @@ tests:
       - {series: 'highlander_last_loss_timestamp_seconds{tenant="",group="",cause="rejected",job="highlander",instance="a"}', values: '0+15x200'}
       - {series: 'highlander_source_targets_lacking{tenant="",group="two",source="one",job="highlander",instance="a"}', values: '1x200'}
       - {series: 'highlander_faults{kind="lacking_targets",job="highlander",instance="a"}', values: '1x200'}
+      - {series: 'highlander_promoted_delay_seconds{tenant="",group="two",job="highlander",instance="a"}', values: '0+15x200'}
       - {series: 'highlander_requests_not_held_total{job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_endpoint_failures_total{job="highlander",instance="a"}', values: '0+1x200'}
       - {series: 'highlander_queue_bytes{endpoint="e",job="highlander",instance="a"}', values: '0+4096x200'}
@@ -131,6 +135,7 @@ tests:
           - {labels: '{alertname="HighlanderSamplesMissed"}', value: 1}
           - {labels: '{alertname="HighlanderLosses"}', value: 1}
           - {labels: '{alertname="HighlanderReplicaLacksTargets"}', value: 1}
+          - {labels: '{alertname="HighlanderPromotedDelayed"}', value: 1}
           - {labels: '{alertname="HighlanderHoldFull"}', value: 1}
           - {labels: '{alertname="HighlanderEndpointFailing"}', value: 1}
           - {labels: '{alertname="HighlanderEndpointRejects"}', value: 1}

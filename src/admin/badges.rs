@@ -60,6 +60,7 @@ impl Badge {
         let text = match kind {
             SlowHandover => "a hand-over is slow",
             Refusals => "sources get 503",
+            RefusedSamples => "an endpoint refuses some series",
             LostStandby => "the standby is lost",
             FlappingSeat => "the seat is restless",
             NoCommonSeries => "the sources are no replicas",

@@ -9,14 +9,16 @@ use std::sync::Arc;
 use crate::admin::state::{
     AdminState, EndpointQueue, GroupsByName, core_tick_age, describe_group, group_labels,
 };
-use crate::admin::{completeness, group_faults, losses, waiting};
+use crate::admin::{completeness, flow, group_faults, losses, waiting};
 use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND_AFTER};
 use crate::base::text::plain;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
 use crate::election::source::GroupName;
+use crate::ledger::io::context::Moment;
 use crate::ledger::io::history::HandoverRecord;
+use crate::ledger::reports::flow::EndpointHealth;
 use crate::proxy::core::CoreHandle;
 use crate::upstream::endpoint::{Endpoint, LastError};
 use crate::upstream::loss_list::GroupLabels;
@@ -57,8 +59,10 @@ pub enum FaultKind {
     NothingPromoted,
     /// A hand-over takes too long.
     SlowHandover,
-    /// Requests are answered 503 again and again.
+    /// Requests are answered 503 again and again, or the ledger refuses a promoted source.
     Refusals,
+    /// An endpoint refuses some acknowledged samples, and accepts others.
+    RefusedSamples,
     /// The group has lost its last standby, so failover is no longer possible.
     LostStandby,
     /// The promoted source changes again and again.
@@ -96,6 +100,7 @@ impl FaultKind {
         FaultKind::NothingPromoted,
         FaultKind::SlowHandover,
         FaultKind::Refusals,
+        FaultKind::RefusedSamples,
         FaultKind::LostStandby,
         FaultKind::FlappingSeat,
         FaultKind::NoCommonSeries,
@@ -124,6 +129,7 @@ impl FaultKind {
             FaultKind::NothingPromoted => "nothing_promoted",
             FaultKind::SlowHandover => "slow_handover",
             FaultKind::Refusals => "refusals",
+            FaultKind::RefusedSamples => "refused_samples",
             FaultKind::LostStandby => "lost_standby",
             FaultKind::FlappingSeat => "restless_seat",
             FaultKind::NoCommonSeries => "no_common_series",
@@ -189,13 +195,14 @@ impl AdminState {
     /// is stuck.
     fn is_delivery_stopped(&self, group: &Arc<GroupState>) -> bool {
         let is_slow = || self.slow_handover(group).is_some();
-        is_leaderless(group) || self.ledgers.status(group).is_failing && is_slow()
+        let is_down = self.ledgers.status(group).endpoint_health == EndpointHealth::Down;
+        is_leaderless(group) || is_down && is_slow()
     }
 
     fn slow_handover(&self, group: &Arc<GroupState>) -> Option<String> {
-        let (under_way, is_failing) =
-            (self.handover_under_way(group), self.ledgers.status(group).is_failing);
-        group_faults::slow_handover(group, under_way, is_failing, self.clock.now())
+        let (under_way, health) =
+            (self.handover_under_way(group), self.ledgers.status(group).endpoint_health);
+        group_faults::slow_handover(group, under_way, health, self.clock.now())
     }
 
     fn slow_handovers(&self) -> Vec<Fault> {
@@ -229,7 +236,7 @@ impl AdminState {
         }
         let refusals = self.groups.refusals.reportable_reasons(self.clock.now()).into_iter();
         faults.extend(refusals.map(|reason| {
-            let response = group_faults::describe_refusal(reason);
+            let response = group_faults::describe_refusal(reason, EndpointHealth::Well);
             FaultKind::Refusals.fault(format!("some senders are answered {response}"))
         }));
         faults.extend(self.group_faults());
@@ -265,7 +272,18 @@ impl AdminState {
         faults.extend(faults_of_kind(&groups, NothingPromoted, |it| {
             group_faults::nothing_promoted(it, now)
         }));
-        faults.extend(faults_of_kind(&groups, Refusals, |it| group_faults::refusals(it, now)));
+        // The promoted sources come first, because only the first few faults of a kind are shown.
+        let at = Moment { now, unix_now: self.clock.unix_now() };
+        let gap_wait = self.ledgers.context.settings.load().gap_wait;
+        faults.extend(faults_of_kind(&groups, Refusals, |it| {
+            flow::promoted_refusal(it, &self.ledgers.status(it), gap_wait, at)
+        }));
+        faults.extend(faults_of_kind(&groups, Refusals, |it| {
+            group_faults::refusals(it, &self.ledgers.status(it), now)
+        }));
+        faults.extend(faults_of_kind(&groups, RefusedSamples, |it| {
+            flow::refused_samples(it, &self.ledgers.status(it))
+        }));
         faults
             .extend(faults_of_kind(&groups, LostStandby, |it| group_faults::lost_standby(it, now)));
         faults.extend(faults_of_kind(&groups, FlappingSeat, |it| {

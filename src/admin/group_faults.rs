@@ -12,8 +12,10 @@ use crate::election::group_state::{GroupState, LostGroup};
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source_state::SourceState;
 use crate::election::tenant_hints::Difference;
+use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::io::handovers::HandoverUnderWay;
 use crate::ledger::io::history::HandoverRecord;
+use crate::ledger::reports::flow::EndpointHealth;
 use crate::wire::http::reply::Refusal;
 
 /// Explains how to clear a message about sources that were removed on purpose.
@@ -48,17 +50,20 @@ pub fn lost_group(LostGroup { name, sources }: &LostGroup, now: Millis) -> Optio
 pub fn slow_handover(
     group: &GroupState,
     under_way: Option<HandoverUnderWay>,
-    is_failing: bool,
+    health: EndpointHealth,
     now: Millis,
 ) -> Option<String> {
     let HandoverUnderWay { from, to, began, .. } =
         under_way.filter(|it| now.since(it.began) >= HANDOVER_SLOW)?;
-    let waits_for = match is_failing {
-        true => {
-            "an endpoint that does not take what was held: see what that answers (the new source is \
-                 answered 503 meanwhile, and keeps its data)"
+    let waits_for = match health {
+        EndpointHealth::Down => {
+            "an endpoint that does not take what was held: see what that answers (the sources keep \
+             their data)"
         }
-        false => "the endpoints to take everything that was held",
+        EndpointHealth::RefusesSome => {
+            "held samples that an endpoint refuses while it takes others (only their series wait)"
+        }
+        EndpointHealth::Well => "the held samples to be sent, which the endpoints are taking",
     };
     let seat = |name: &str| if name == "-" { "nobody".into() } else { format!("'{name}'") };
     Some(format!(
@@ -70,11 +75,18 @@ pub fn slow_handover(
     ))
 }
 
-/// Reports the sources that get 503, grouped by reason.
-pub fn refusals(group: &GroupState, now: Millis) -> Vec<String> {
+/// Reports the sources that get 503, grouped by reason. The ledger's refusals of the promoted source
+/// have [their own message](super::flow::promoted_refusal).
+pub fn refusals(group: &GroupState, ledger: &LedgerStatus, now: Millis) -> Vec<String> {
+    let hindered = ledger.flow_of(group).filter(|it| it.refusal.is_some()).map(|it| it.source);
     let mut refused: Vec<(Refusal, Vec<String>)> = Vec::new();
     for source in &group.sources().all {
-        for reason in source.refusals.reportable_reasons(now) {
+        let mut reasons = source.refusals.reportable_reasons(now);
+        reasons.retain(|it| {
+            hindered != Some(source.id)
+                || !matches!(it, Refusal::Behind | Refusal::Ahead | Refusal::HoldFull)
+        });
+        for reason in reasons {
             let name = source_name(&source.name);
             match refused.iter_mut().find(|(known, _)| *known == reason) {
                 Some((_, names)) => names.push(name),
@@ -89,12 +101,13 @@ pub fn refusals(group: &GroupState, now: Millis) -> Vec<String> {
             "{} in {} {verb} answered {}",
             describe_sources(names),
             place(),
-            describe_refusal(reason)
+            describe_refusal(reason, ledger.endpoint_health)
         )
     });
     let unregistered = group.refusals.reportable_reasons(now).into_iter();
     let unregistered = unregistered.map(|reason| {
-        format!("further sources of {} are answered {}", place(), describe_refusal(reason))
+        let response = describe_refusal(reason, ledger.endpoint_health);
+        format!("further sources of {} are answered {response}", place())
     });
     registered.chain(unregistered).collect()
 }
@@ -258,7 +271,7 @@ pub fn clock_skew_fault(group: &GroupState) -> Option<String> {
 }
 
 /// Names some sources within a sentence: the first two, and the number of the others.
-fn describe_sources(mut names: Vec<String>) -> String {
+pub fn describe_sources(mut names: Vec<String>) -> String {
     names.sort();
     // Sources identified by their connection may have the same name, so remove duplicates.
     names.dedup();
@@ -275,16 +288,16 @@ fn describe_sources(mut names: Vec<String>) -> String {
 }
 
 /// Describes a refusal's status and reason as the sender sees them, with a remedy if there is one.
-pub fn describe_refusal(refusal: Refusal) -> String {
+pub fn describe_refusal(refusal: Refusal, health: EndpointHealth) -> String {
     let (status, why) = refusal.status();
-    match remedy(refusal) {
+    match remedy(refusal, health) {
         Some(remedy) => format!("{status}: {why} ({remedy})"),
         None => format!("{status}: {why}"),
     }
 }
 
 /// Returns advice for the operator on how to stop this kind of 503, if there is any.
-fn remedy(refusal: Refusal) -> Option<&'static str> {
+fn remedy(refusal: Refusal, health: EndpointHealth) -> Option<&'static str> {
     match refusal {
         Refusal::HeadTimedOut | Refusal::BodyTimedOut => {
             Some("check the network, and what stands in front of this node")
@@ -311,9 +324,16 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
         Refusal::RelayTokenForeign => {
             Some("give all nodes the same --cluster-key-file and --cluster-name")
         }
-        Refusal::EndpointPauses(_) | Refusal::Behind | Refusal::Ahead => {
-            Some("see what the endpoints answer")
-        }
+        Refusal::EndpointPauses(_) => Some("see what the endpoints answer"),
+        Refusal::Behind | Refusal::Ahead => Some(match health {
+            EndpointHealth::Down => "see what the endpoints answer",
+            EndpointHealth::RefusesSome => {
+                "an endpoint refuses some held samples, and takes others"
+            }
+            EndpointHealth::Well => {
+                "the endpoints take what is sent: this ends when the other sources have caught up"
+            }
+        }),
         // These refusals end by themselves.
         Refusal::PromotionChanged | Refusal::PromotionReserved | Refusal::ShuttingDown => None,
         // These refusals are not 503s.
@@ -391,16 +411,25 @@ mod tests {
         let (group, _) = promoted();
         let (from, to, began) = ("a".to_owned(), "b".to_owned(), Millis(1000));
         let under_way = HandoverUnderWay { seat: group.id, from, to, began };
-        let fault_for = |is_failing, now| {
-            slow_handover(&group, Some(under_way.clone()), is_failing, Millis(now))
-        };
-        assert_eq!(fault_for(true, 15_999), None);
+        let fault_for =
+            |health, now| slow_handover(&group, Some(under_way.clone()), health, Millis(now));
+        assert_eq!(fault_for(EndpointHealth::Down, 15_999), None);
         let text = "the hand-over from 'a' to 'b' in group 'g' has not ended after 20s: it waits for \
-                    an endpoint that does not take what was held: see what that answers (the new \
-                    source is answered 503 meanwhile, and keeps its data)";
-        assert_eq!(fault_for(true, 29_000).as_deref(), Some(text));
-        assert!(fault_for(false, 29_000).is_some_and(|text| !text.contains("503")));
-        assert_eq!(slow_handover(&group, None, true, Millis(29_000)), None);
+                    an endpoint that does not take what was held: see what that answers (the \
+                    sources keep their data)";
+        assert_eq!(fault_for(EndpointHealth::Down, 29_000).as_deref(), Some(text));
+        for health in [EndpointHealth::Well, EndpointHealth::RefusesSome] {
+            assert!(fault_for(health, 29_000).is_some_and(|text| !text.contains("does not take")));
+        }
+        assert_eq!(slow_handover(&group, None, EndpointHealth::Down, Millis(29_000)), None);
+    }
+
+    #[test]
+    fn only_a_storage_that_is_down_is_blamed_for_a_source_that_is_ahead() {
+        let healths = [EndpointHealth::Well, EndpointHealth::RefusesSome, EndpointHealth::Down];
+        let is_blamed =
+            |it| describe_refusal(Refusal::Ahead, it).contains("see what the endpoints");
+        assert_eq!(healths.map(is_blamed), [false, false, true]);
     }
 
     #[test]
@@ -470,7 +499,7 @@ mod tests {
                 source.refusals.on_refused(reason, Millis(1000));
                 source.refusals.on_refused(reason, Millis(20_000));
             }
-            refusals(&attach(&groups, "x").0, Millis(20_000))
+            refusals(&attach(&groups, "x").0, &LedgerStatus::default(), Millis(20_000))
         };
         assert_eq!(
             refuse(&["b"], Refusal::HoldFull),
@@ -483,7 +512,7 @@ mod tests {
         let (group, _) = attach(&groups, "x");
         group.refusals.on_refused(Refusal::TooManySources, Millis(30_000));
         group.refusals.on_refused(Refusal::TooManySources, Millis(50_000));
-        let texts = refusals(&group, Millis(50_000));
+        let texts = refusals(&group, &LedgerStatus::default(), Millis(50_000));
         let begin = "further sources of group 'g' are answered 503: more sources in the group than \
                      --max-sources (raise it";
         assert!(texts.len() == 1 && texts[0].starts_with(begin), "{texts:?}");

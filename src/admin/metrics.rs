@@ -211,6 +211,11 @@ fn groups(state: &AdminState, out: &mut Exposition) {
     each("highlander_low_mark_timestamp_seconds", help, &|group| {
         group.marks.low_mark.known().map(|low| low.0 as f64 / 1000.0)
     });
+    let help = "How long the promoted source's oldest unstored request has waited, or the source has \
+                been refused if that is longer.";
+    each("highlander_promoted_delay_seconds", help, &|group| {
+        Some(seconds(state.ledgers.status(group).promoted_delay(group, state.clock.now())))
+    });
     // All seats of a group share its ledger, which is shown with the first.
     let of_ledger = |group: &Arc<GroupState>, value: &dyn Fn(&LedgerStatus) -> f64| {
         Some(if group.parent_group.is_none() { value(&state.ledgers.status(group)) } else { 0.0 })

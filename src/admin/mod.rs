@@ -8,6 +8,7 @@ mod badges;
 mod completeness;
 mod explain;
 pub mod faults;
+mod flow;
 pub mod group_faults;
 mod losses;
 pub mod metrics;

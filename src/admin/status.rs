@@ -127,6 +127,7 @@ fn group_json(
         "epoch": view.epoch.0,
         "stage": stage,
         "promoted": promoted.map(|promoted| source_name(&promoted)),
+        "promoted_delay": ledger.promoted_delay(group, now).0,
         "pinned": view.promoted.is_some() && view.pin == PinState::Pinned,
         "wish": request.map(|request| request_json(group, &request)),
         "low_mark": group.marks.low_mark.known().map(|low| low.0),

@@ -5,10 +5,14 @@ use std::collections::BTreeMap;
 use super::GroupLedger;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
+use crate::ledger::reports::flow::{EndpointHealth, Hindrance, PromotedFlow};
 use crate::ledger::reports::missed::ListedMisses;
+use crate::ledger::reports::refused::RetriedRequest;
 use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
 use crate::ledger::rule::{LedgerRole, Next};
+use crate::ledger::state::held::{Custody, HeldRequest, State};
 use crate::ledger::state::series::{SendState, Stamp};
+use crate::ledger::state::sources::Slot;
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::series::SeriesId;
 
@@ -74,6 +78,94 @@ impl GroupLedger {
     /// Returns the samples given up since the last call. Call this before releasing requests.
     pub fn take_missed(&mut self) -> ListedMisses {
         std::mem::take(&mut self.missed)
+    }
+
+    /// Returns the delay of each promoted source that has one. Empty on a follower.
+    pub fn flows(&self, now: Millis) -> Vec<PromotedFlow> {
+        let flow = |promoted: Slot| {
+            let own = self.held.iter().filter(|(_, it)| it.source == promoted);
+            let refusal = self.sources[promoted].flow.current(now);
+            let refusal = refusal.filter(|(why, _)| self.is_hindered(promoted, *why, now));
+            let since = own.map(|(_, it)| it.arrived).chain(refusal.map(|(_, since)| since));
+            let awaited = match refusal {
+                Some((Hindrance::Gap, _)) => self.fillers(promoted),
+                Some((Hindrance::Refused(source), _)) => vec![source],
+                Some((Hindrance::Memory, _)) | None => Vec::new(),
+            };
+            let source = self.sources[promoted].id;
+            let awaited = awaited.into_iter().filter(|it| *it != source).collect();
+            Some(PromotedFlow { source, delayed_since: since.min()?, refusal, awaited })
+        };
+        self.sources.promoted().filter(|it| self.is_leading_source(*it)).filter_map(flow).collect()
+    }
+
+    /// Returns whether the reason for a refusal still applies. The sender may be backing off, so
+    /// no accepted request shows its end.
+    fn is_hindered(&self, promoted: Slot, hindrance: Hindrance, now: Millis) -> bool {
+        let mut held = self.held.iter().map(|(_, it)| it);
+        match hindrance {
+            Hindrance::Gap => self.waits().absence_ends(&self.sources[promoted], now).is_some(),
+            Hindrance::Refused(source) => {
+                held.any(|it| it.retry.has_failed() && self.sources[it.source].id == source)
+            }
+            Hindrance::Memory => held.any(|it| it.source == promoted),
+        }
+    }
+
+    /// Returns the standbys that still have rounds of the promoted source's absence to deliver, or
+    /// else all standbys.
+    fn fillers(&self, promoted: Slot) -> Vec<SourceId> {
+        let (promoted, id) = (&self.sources[promoted], |it: &Slot| self.sources[*it].id);
+        let last_round = promoted.absence.map_or(i64::MIN, |it| it.last_round());
+        let is_filling = |standby: &&Slot| {
+            self.sources[**standby].position <= last_round
+                || self.held.iter().any(|(_, it)| it.source == **standby && it.oldest <= last_round)
+        };
+        match Vec::from_iter(promoted.replicas.iter().filter(is_filling).map(id)) {
+            filling if filling.is_empty() => promoted.replicas.iter().map(id).collect(),
+            filling => filling,
+        }
+    }
+
+    /// Tells an outage from single requests that the endpoints refuse. The last response alone does
+    /// not show that: such a request is retried more often than a small sender pushes.
+    pub fn endpoint_health(&self) -> EndpointHealth {
+        let mut held = self.held.iter().map(|(_, it)| it);
+        if self.outage.is_ongoing() || self.is_failing() && !held.any(|it| it.retry.is_singled_out)
+        {
+            EndpointHealth::Down
+        } else if self.held.iter().any(|(_, it)| self.is_retried(it)) {
+            EndpointHealth::RefusesSome
+        } else {
+            EndpointHealth::Well
+        }
+    }
+
+    /// Returns the acknowledged requests that this node is retrying, oldest first.
+    pub fn retried_requests(&self) -> Vec<RetriedRequest> {
+        let retried = |request: &HeldRequest| {
+            let places = (0..).zip(&request.samples);
+            let mut places =
+                places.filter(|(_, it)| it.state.is_refused() || it.state == State::InFlight);
+            Some(RetriedRequest {
+                id: request.id,
+                source: self.sources[request.source].id,
+                is_promoted: self.sources.is_promoted(request.source),
+                example: places.next()?.0,
+                samples: 1 + places.count() as u64,
+                is_singled_out: request.retry.is_singled_out,
+            })
+        };
+        let held = self.held.iter().map(|(_, it)| it);
+        let mut all = Vec::from_iter(held.filter(|it| self.is_retried(it)).filter_map(retried));
+        all.sort_unstable_by_key(|it| it.id);
+        all
+    }
+
+    fn is_retried(&self, request: &HeldRequest) -> bool {
+        self.role == LedgerRole::Leads
+            && request.custody == Custody::Ledger
+            && request.retry.has_failed()
     }
 
     /// Describes the state of a series for an operator. Returns `None` for a series that no source

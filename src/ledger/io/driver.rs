@@ -40,6 +40,8 @@ use crate::ledger::io::placement::Placement;
 use crate::ledger::io::ranking::Ranking;
 use crate::ledger::io::shard_series::ShardSeries;
 use crate::ledger::reports::counts::{GroupCounts, SampleCounts};
+use crate::ledger::reports::flow::{EndpointHealth, PromotedFlow};
+use crate::ledger::reports::refused::RefusedSamples;
 use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
 use crate::ledger::reports::timeline::Timeline;
 use crate::ledger::rule::{LedgerRole, TrackedSince};
@@ -89,8 +91,22 @@ pub struct LedgerStatus {
     /// What each source did during the last hour.
     pub timeline: Arc<Timeline>,
     pub handovers: Vec<HandoverUnderWay>,
-    /// The endpoints' last response was a retryable error.
-    pub is_failing: bool,
+    pub endpoint_health: EndpointHealth,
+    /// The promoted sources whose data is delayed.
+    pub flows: Vec<PromotedFlow>,
+    pub refused: Arc<BTreeMap<SourceId, RefusedSamples>>,
+}
+
+impl LedgerStatus {
+    /// Returns the flow of a seat's promoted source. `None`: nothing of it is delayed.
+    pub fn flow_of(&self, seat: &GroupState) -> Option<&PromotedFlow> {
+        self.flows.iter().find(|it| seat.source_name(it.source).is_some())
+    }
+
+    /// Returns how much later than its arrival the data of a seat's promoted source is stored.
+    pub fn promoted_delay(&self, seat: &GroupState, now: Millis) -> Millis {
+        self.flow_of(seat).map_or(Millis(0), |it| now.since(it.delayed_since))
+    }
 }
 
 /// The outcome of an incoming request.
@@ -229,6 +245,7 @@ struct Reports {
     /// The scrapes that standbys have filled in.
     filled: Arc<FilledScrapes>,
     timeline: Arc<Timeline>,
+    refused: Arc<BTreeMap<SourceId, RefusedSamples>>,
     /// The requests and counts of each source at the last report.
     last: BTreeMap<SourceId, (u64, SampleCounts)>,
     /// The late, throttled, refused and skipped samples since the last report.

@@ -51,6 +51,8 @@ pub enum Named {
     OwnCounter(SourceId),
     /// An example of a series that this seat and another Prometheus shard both send.
     ShardSeries(GroupId),
+    /// An example of this source's samples that the endpoints refuse.
+    Refused(SourceId),
     Loss(Box<Loss>),
 }
 

@@ -4,6 +4,29 @@ use crate::base::limits::{SENDER_BACKOFF_MAX, SENDER_RETRIES_WITHIN};
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
 
+/// The delay of a promoted source's data, and why the source is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PromotedFlow {
+    pub source: SourceId,
+    /// The arrival of its oldest unsettled request, or its first refusal if that is earlier.
+    pub delayed_since: Millis,
+    /// The latest reason for refusing it, and the time of the first refusal.
+    pub refusal: Option<(Hindrance, Millis)>,
+    /// The standbys that it waits for while it is refused.
+    pub awaited: Vec<SourceId>,
+}
+
+/// How the endpoints respond to a group's requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EndpointHealth {
+    #[default]
+    Well,
+    /// They refuse some acknowledged samples, and accept others.
+    RefusesSome,
+    /// They have accepted nothing since they began to fail.
+    Down,
+}
+
 /// Why the ledger refuses the promoted source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hindrance {

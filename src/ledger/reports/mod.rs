@@ -3,5 +3,6 @@
 pub mod counts;
 pub mod flow;
 pub mod missed;
+pub mod refused;
 pub mod survey;
 pub mod timeline;

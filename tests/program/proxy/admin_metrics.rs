@@ -215,8 +215,8 @@ fn a_thousand_groups_of_four_sources_are_shown_within_bounds() {
     assert_eq!(of("highlander_promoted_info{"), GROUPS);
     assert_eq!(of("highlander_source_silence_seconds{"), 4 * GROUPS);
     // Each group and each of its sources has so many series; all others are the process's own.
-    assert!(series < GROUPS * (15 + 4 * 13) + 600, "{series} series");
-    assert!(metrics.len() < 7_000_000, "{} bytes", metrics.len());
+    assert!(series < GROUPS * (16 + 4 * 15) + 600, "{series} series");
+    assert!(metrics.len() < 7_500_000, "{} bytes", metrics.len());
     let (succeeded, output) = promtool(&metrics);
     assert!(succeeded && output.is_empty(), "{output}");
     proxy.running.stop();

@@ -12,6 +12,7 @@ use crate::ledger::io::body_reader::OutgoingContent;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::jobs::Named;
 use crate::ledger::reports::missed::{ListedMisses, Missed};
+use crate::ledger::reports::refused::{RefusedSamples, RetriedRequest};
 use crate::ledger::reports::timeline::Activity;
 use crate::ledger::rule::LedgerRole;
 use crate::upstream::loss_list::{EXAMPLE_BYTES_MAX, GroupLabels, Loss, LossCause};
@@ -40,6 +41,7 @@ impl LedgerDriver {
             self.reports.filled = Arc::new(self.ledger.filled_scrapes().clone());
         }
         self.report_activity(at.unix_now);
+        self.report_refused();
         self.record_silence_as_loss(at);
         self.report_losses(at.unix_now);
     }
@@ -68,6 +70,33 @@ impl LedgerDriver {
                 None => list.add(loss),
             }
         }
+    }
+
+    /// Adds up each source's samples that the endpoints refuse while they accept others.
+    fn report_refused(&mut self) {
+        let mut all = BTreeMap::new();
+        for retried in self.ledger.retried_requests().into_iter().filter(|it| it.is_singled_out) {
+            let RetriedRequest { id: request, source, is_promoted, samples, .. } = retried;
+            let refused = all.entry(source).or_insert_with(|| {
+                let example = self.refused_example(retried);
+                RefusedSamples { is_promoted, samples: 0, request, example }
+            });
+            refused.samples += samples;
+        }
+        if *self.reports.refused != all {
+            self.reports.refused = Arc::new(all);
+        }
+    }
+
+    /// Returns the labels of a refused sample of this request, or queues their look-up.
+    fn refused_example(&mut self, retried: RetriedRequest) -> Option<String> {
+        let known = self.reports.refused.get(&retried.source).filter(|it| it.request == retried.id);
+        let example = known.and_then(|it| it.example.clone());
+        if let Some(body) = self.bodies.get(&retried.id).filter(|_| example.is_none()) {
+            let sample = body.part(&[retried.example]);
+            self.jobs.name(Named::Refused(retried.source), &body.request, sample);
+        }
+        example
     }
 
     /// Updates the group's totals, and adds what each source has just done to the timeline.
@@ -198,6 +227,11 @@ impl LedgerDriver {
             }
             Named::ShardSeries(seat) => {
                 self.shard_series.set_example(seat, example().unwrap_or_default());
+            }
+            Named::Refused(source) => {
+                if let Some(refused) = Arc::make_mut(&mut self.reports.refused).get_mut(&source) {
+                    refused.example = example().map(|it| shortened(&it, EXAMPLE_BYTES_MAX).into());
+                }
             }
             Named::Loss(loss) => {
                 let loss = Loss { examples: Vec::from_iter(example()), ..*loss };

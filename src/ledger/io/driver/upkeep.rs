@@ -353,7 +353,9 @@ impl LedgerDriver {
             filled: self.reports.filled.clone(),
             timeline: self.reports.timeline.clone(),
             handovers: under_way,
-            is_failing: self.ledger.is_failing(),
+            endpoint_health: self.ledger.endpoint_health(),
+            flows: self.ledger.flows(at.now),
+            refused: self.reports.refused.clone(),
         };
         if **self.published.status.load() != status {
             self.published.status.store(Arc::new(status));
