@@ -360,7 +360,8 @@ admin_command! {
     /// Steer a running node: promote a source, keep it promoted whatever the weights are (pin, unpin),
     /// replace it wherever it is promoted (drain), let another node lead the groups (handover), or read
     /// the configuration again (reload). Waits until that is done without losing a sample; exits 0 if it is.
-    /// Only skip loses data: it drops the request that holds up a queue, and prints what was in it.
+    /// Only skip loses data: it drops the request that holds up a queue, or a group's held samples that
+    /// an endpoint refuses, and prints what they were.
     /// To look only: status, and explain, which says who sends a series and what of it is stored.
     #[argh(subcommand, name = "ctl")]
     Ctl {

@@ -1,5 +1,5 @@
 //! Actions of operators: promote or pin a source, drain one for maintenance, transfer the lead,
-//! reload, skip a request in a queue.
+//! reload, skip a request in a queue or a group's held samples.
 //!
 //! The promoted source is not changed here. A request is stored in the group, and
 //! [`crate::proxy::ticker`] carries it out at its next 100 ms tick. No sample is lost, because the
@@ -7,21 +7,28 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
 
 use serde_json::json;
 
 use crate::admin::state::{AdminState, EndpointQueue, describe_group, lossy_text, source_name};
 use crate::base::limits::{LOG_LINE_BYTES_MAX, OPERATOR_REQUEST_TIMEOUT};
-use crate::base::text::shortened;
+use crate::base::text::{counted, shortened};
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupState, OperatorRequest};
 use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
 use crate::election::promotion::WantedSource;
 use crate::election::source::{GroupName, SourceId};
 use crate::election::source_state::SourceState;
+use crate::ledger::io::context::Moment;
+use crate::ledger::io::driver::Skipped;
 use crate::queue::io::handle::SkipScope;
 use crate::wire::http::head::query_pairs;
 use crate::wire::http::page::{Page, PageStatus};
+
+/// Pauses of 1 ms in which a skip waits for a ledger's lock. A hung core must not hang this thread.
+const LOCK_RETRIES_MAX: u32 = 2_000;
 
 /// An operation that an operator requests with a POST to the admin listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +43,7 @@ pub enum Action {
     /// Another node takes the lead of one group, or of all.
     TransferLead,
     Reload,
-    /// Drops from a queue a request that its endpoint does not accept.
+    /// Drops a queued request, or a group's held samples, that an endpoint does not accept.
     Skip,
 }
 
@@ -120,15 +127,15 @@ impl<'t> ActionArguments<'t> {
         for (key, value) in query_pairs(target) {
             let is_skip = action == Action::Skip;
             let place = match &*key {
-                b"tenant" if !is_skip => &mut arguments.tenant,
-                b"group" if !is_skip => &mut arguments.group,
+                b"tenant" => &mut arguments.tenant,
+                b"group" => &mut arguments.group,
                 b"source" => &mut arguments.source,
                 b"endpoint" if is_skip => &mut arguments.endpoint,
                 b"all" if is_skip => &mut arguments.all,
                 other => {
                     let other = lossy_text(other).escape_debug().to_string();
-                    let known = if is_skip { "endpoint, all" } else { "tenant, group" };
-                    let why = format!("'{other}' is none of {known} and source");
+                    let of_skip = if is_skip { "endpoint, all, " } else { "" };
+                    let why = format!("'{other}' is none of {of_skip}tenant, group and source");
                     return refuse(PageStatus::BadRequest, why);
                 }
             };
@@ -194,19 +201,7 @@ struct ActionGroup {
 impl ActionGroup {
     fn of(group: Arc<GroupState>, now: Millis) -> Result<ActionGroup, ActionError> {
         let (view, called) = (**group.view(), describe_group(&group.name));
-        match view.role {
-            NodeRole::Leader => {}
-            NodeRole::Relay(to) => {
-                let why = format!("another node leads {called}: the one that is reached at {to}");
-                return refuse(PageStatus::Conflict, why);
-            }
-            NodeRole::Mirror => {
-                return refuse(PageStatus::Conflict, format!("another node leads {called}"));
-            }
-            NodeRole::LeaderGone | NodeRole::LeaderUnknown => {
-                return refuse(PageStatus::Conflict, format!("nobody leads {called} now"));
-            }
-        }
+        ensure_led(&group, &view)?;
         match view.promoted {
             Some(promoted) => Ok(ActionGroup { group, view, promoted, now }),
             None => refuse(PageStatus::Conflict, format!("nobody is promoted in {called}")),
@@ -266,6 +261,20 @@ impl ActionGroup {
             until: self.now.after(OPERATOR_REQUEST_TIMEOUT),
         });
     }
+}
+
+/// Refuses an action unless this node leads the group.
+fn ensure_led(group: &GroupState, view: &GroupView) -> Result<(), ActionError> {
+    let called = describe_group(&group.name);
+    let why = match view.role {
+        NodeRole::Leader => return Ok(()),
+        NodeRole::Relay(to) => {
+            format!("another node leads {called}: the one that is reached at {to}")
+        }
+        NodeRole::Mirror => format!("another node leads {called}"),
+        NodeRole::LeaderGone | NodeRole::LeaderUnknown => format!("nobody leads {called} now"),
+    };
+    refuse(PageStatus::Conflict, why)
 }
 
 /// Asks for the named source to be promoted. Refuses if a pin or a higher weight would prevent or
@@ -434,8 +443,68 @@ fn transfer_lead(arguments: &ActionArguments<'_>, state: &AdminState, who: &str)
     Ok((PageStatus::Accepted, format!("{count} of its groups are given to other nodes")))
 }
 
-/// Drops requests from an endpoint's queue. The endpoint may be omitted if only one has a queue.
+/// Skips in the named group or queue. If neither is named, a queue is meant if there is one.
 fn skip(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
+    let ActionArguments { tenant, group, source, endpoint, all } = arguments;
+    let names_group = tenant.is_some() || group.is_some();
+    let names_queue = endpoint.is_some() || source.is_some() || all.is_some();
+    match (names_group, names_queue) {
+        (true, true) => refuse(
+            PageStatus::BadRequest,
+            "endpoint, source and all are for a queue: in a group, all refused samples are skipped",
+        ),
+        (true, false) => skip_held(arguments, state, who),
+        (false, false) if state.upstreams.load().queues.is_empty() => {
+            skip_held(arguments, state, who)
+        }
+        (false, _) => skip_queued(arguments, state, who),
+    }
+}
+
+/// Gives up the acknowledged samples of a group that the endpoints refuse, in all of its seats.
+fn skip_held(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
+    let group = state.groups.first_seat(&arguments.find_group(state)?);
+    ensure_led(&group, &group.view())?;
+    let (called, status) = (describe_group(&group.name), state.ledgers.status(&group));
+    let held = |samples| counted(samples, "held sample");
+    let mut message = match skip_in_ledger(&group, state)? {
+        Skipped { samples: 0, in_flight: 0 } => {
+            let why = format!("no held sample of {called} has got a 5xx or a 429");
+            return refuse(PageStatus::Conflict, why);
+        }
+        Skipped { samples, in_flight: 0 } => format!("gave up {} of {called}", held(samples)),
+        Skipped { samples: 0, in_flight } => {
+            format!("unless the current attempt succeeds, gives up {} of {called}", held(in_flight))
+        }
+        Skipped { samples, in_flight } => format!(
+            "gave up {} of {called}, and gives up {in_flight} more unless the current attempt \
+             succeeds",
+            held(samples)
+        ),
+    };
+    if let Some(example) = status.refused.values().find_map(|it| it.example.as_ref()) {
+        message += &format!(", such as {example}");
+    }
+    state.log.warn(&format!("{who} skips: {message}").replace(char::is_control, "\u{fffd}"));
+    Ok((PageStatus::Ok, message))
+}
+
+fn skip_in_ledger(group: &GroupState, state: &AdminState) -> Result<Skipped, ActionError> {
+    let Some(shared) = state.ledgers.all().get(&group.id).cloned() else {
+        return Ok(Skipped { samples: 0, in_flight: 0 });
+    };
+    for _ in 0..LOCK_RETRIES_MAX {
+        if let Some(mut ledger) = shared.ledger.try_lock() {
+            let at = Moment { now: state.clock.now(), unix_now: state.clock.unix_now() };
+            return Ok(ledger.skip(at));
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
+    refuse(PageStatus::Conflict, "the group is busy, and nothing was skipped: try again")
+}
+
+/// Drops requests from an endpoint's queue. The endpoint may be omitted if only one has a queue.
+fn skip_queued(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
     let scope = match arguments.all.as_deref() {
         None => SkipScope::First,
         Some(b"true") => SkipScope::All,

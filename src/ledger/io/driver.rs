@@ -134,6 +134,14 @@ pub enum IntakeOutcome {
     TransferInProgress,
 }
 
+/// The numbers of samples that an operator's skip has affected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Skipped {
+    pub samples: u64,
+    /// Samples that are given up if their current attempt fails.
+    pub in_flight: u64,
+}
+
 /// How a request reached this node from its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
@@ -301,6 +309,8 @@ pub struct LedgerDriver {
     rejected: VecDeque<(u128, Millis)>,
     /// The requests whose batches of held samples are in flight.
     in_flight: Vec<RequestId>,
+    /// The requests that were being retried while an operator skipped them.
+    skipped_in_flight: Vec<RequestId>,
     /// The memory used by `bodies`, `unread` and `sent_elsewhere`.
     body_bytes: usize,
     /// The memory use that was last charged to the shared budget.
@@ -355,6 +365,7 @@ impl LedgerDriver {
             sent_elsewhere: BTreeMap::new(),
             rejected: VecDeque::new(),
             in_flight: Vec::new(),
+            skipped_in_flight: Vec::new(),
             body_bytes: 0,
             reported: MemoryUse::default(),
             parses_bodies_since: None,
@@ -528,11 +539,29 @@ impl LedgerDriver {
         self.bodies.contains_key(&request)
     }
 
-    /// Gives up the acknowledged samples that the endpoints refuse, and returns their number.
-    pub fn skip(&mut self, at: Moment) -> u64 {
+    /// Gives up the acknowledged samples that the endpoints refuse. Samples in flight follow if
+    /// that attempt fails: with an endpoint that hangs, they are nearly always in flight.
+    pub fn skip(&mut self, at: Moment) -> Skipped {
         let samples = self.ledger.skip(at.now);
         self.release();
-        samples
+        let left = self.ledger.retried_requests();
+        self.skipped_in_flight = left.iter().map(|it| it.id).collect();
+        Skipped { samples, in_flight: left.iter().map(|it| it.samples).sum() }
+    }
+
+    /// Passes a response to the ledger, and completes a [skip](LedgerDriver::skip) that had found
+    /// the batch in flight.
+    fn on_batch_answered(&mut self, batch: Batch, answer: Answer, now: Millis) {
+        let is_skipped = self.skipped_in_flight.contains(&batch.request);
+        self.ledger.on_answer(batch, answer, now);
+        if !is_skipped {
+            return;
+        }
+        if let Answer::Failed { .. } | Answer::Throttled { .. } = answer {
+            self.ledger.skip(now);
+        }
+        let left = self.ledger.retried_requests();
+        self.skipped_in_flight.retain(|id| left.iter().any(|it| it.id == *id));
     }
 
     /// Stores a request's body until the ledger releases the request.
@@ -648,12 +677,12 @@ impl LedgerDriver {
         match outgoing.ticket {
             Ticket::Forwarded(None) => {}
             Ticket::Exemplars => self.exemplars.is_in_flight = false,
-            Ticket::Forwarded(Some(batch)) => self.ledger.on_answer(batch, answer, at.now),
+            Ticket::Forwarded(Some(batch)) => self.on_batch_answered(batch, answer, at.now),
             Ticket::Held(batch) => {
                 let place = self.in_flight.iter().position(|it| *it == batch.request);
                 place.into_iter().for_each(|place| _ = self.in_flight.swap_remove(place));
                 self.handovers.on_answer(Some(batch.request), batch.places.len() as u64, answer);
-                self.ledger.on_answer(batch, answer, at.now);
+                self.on_batch_answered(batch, answer, at.now);
             }
             Ticket::Unread => {
                 self.handovers.on_answer(None, 0, answer);
