@@ -19,6 +19,7 @@ mod election;
 mod encodings;
 mod failed_starts;
 mod fan;
+mod flow;
 pub mod handover;
 pub mod hold_dir;
 mod hostile;
