@@ -76,7 +76,7 @@ pub fn slow_handover(
 }
 
 /// Reports the sources that get 503, grouped by reason. The ledger's refusals of the promoted source
-/// have [their own message](super::flow::promoted_refusal).
+/// have their own message, in `admin/flow.rs`.
 pub fn refusals(group: &GroupState, ledger: &LedgerStatus, now: Millis) -> Vec<String> {
     let hindered = ledger.flow_of(group).filter(|it| it.refusal.is_some()).map(|it| it.source);
     let mut refused: Vec<(Refusal, Vec<String>)> = Vec::new();
