@@ -211,7 +211,13 @@ impl SceneVerdict {
             times.windows(2).filter(|two| live(two[0]) == count).map(|two| two[1] - two[0]).sum()
         };
         let (empty_ms, doubled_ms) = (time_with(0), time_with(2));
-        let longest_ms = times.windows(2).map(|two| two[1] - two[0]).max().unwrap_or(i64::MAX);
+        // The promoted replica drops a request after a 429, as it would without the proxy.
+        let is_throttled = |two: &&[i64]| {
+            let mut pushed = versions.iter().flat_map(|it| &it.pushed);
+            pushed.any(|it| it.status == 429 && (two[0] + 1..two[1]).contains(&it.time))
+        };
+        let pauses = times.windows(2).filter(|two| !is_throttled(two));
+        let longest_ms = pauses.map(|two| two[1] - two[0]).max().unwrap_or(i64::MAX);
         let interval = versions[0].interval_ms();
         if versions.len() != 2
             || doubled_ms > interval / 2

@@ -56,6 +56,10 @@ impl Pair {
             for replica in [A, B] {
                 while next[replica] < end && self.push(replica, next[replica]) == 204 {
                     next[replica] += 1;
+                    // The responses to `a` may be delayed, and a real standby does not wait for those.
+                    if replica == A {
+                        break;
+                    }
                 }
             }
             std::thread::sleep(Duration::from_millis(5));

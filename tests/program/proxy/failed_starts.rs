@@ -36,19 +36,29 @@ impl Scene {
         fs::metadata(self.path("failed-starts")).map_or(0, |it| it.len())
     }
 
-    /// Starts the program on the folder. Dropping the result kills it with SIGKILL.
-    fn run(&self, panic_at: &str, args: &[&str]) -> Program {
+    fn command(&self, panic_at: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_highlander"));
         // A core dump would be written to the current folder.
         command.env("HIGHLANDER_PANIC_AT", panic_at).current_dir(&self.folder.0);
-        let usual = ["--hold-dir", "hold", "--cores", "1", "-t", "200ms", "-e", "1s"];
-        let remote = format!("http://{}", self.endpoint.address);
-        Program::start_by(command, &remote, &[&usual, args].concat()).0
+        command.args(["--hold-dir", "hold", "--cores", "1", "-t", "200ms", "-e", "1s"]);
+        command.args(["-r", &format!("http://{}", self.endpoint.address)]);
+        command
+    }
+
+    /// Starts the program on the folder. Dropping the result kills it with SIGKILL.
+    fn run(&self, panic_at: &str, args: &[&str]) -> Program {
+        Program::start_by(self.command(panic_at), "", args).0
+    }
+
+    /// Runs a program that ends by itself, perhaps before it has logged its address.
+    fn exit_code(&self, panic_at: &str) -> Option<i32> {
+        let mut command = self.command(panic_at);
+        command.args(["-l", "127.0.0.1:0", "--health-expiry-max", "2s"]);
+        command.output().expect("it is there").status.code()
     }
 
     fn panic(&self, at: &str) {
-        let mut program = self.run(at, &["--health-expiry-max", "2s"]);
-        assert_eq!(program.exit_code(), None, "it aborts");
+        assert_eq!(self.exit_code(at), None, "it aborts");
     }
 
     /// Starts a program that stays in the middle of its recovery, because it opens a named pipe.
@@ -149,12 +159,7 @@ fn a_start_that_ends_with_an_error_message_is_no_failed_start() {
     let scene = Scene::new();
     let later = scene.path("0000000000ff.hold");
     fs::write(&later, "HLHOLD2\n").expect("it is ours");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highlander"));
-    let remote = format!("http://{}", scene.endpoint.address);
-    command
-        .args(["-l", "127.0.0.1:0", "-r", &remote, "--hold-dir", "hold"])
-        .current_dir(&scene.folder.0);
-    (0..3).for_each(|_| assert_eq!(command.output().expect("it runs").status.code(), Some(1)));
+    (0..3).for_each(|_| assert_eq!(scene.exit_code(""), Some(1)));
     fs::remove_file(later).expect("it is ours");
     scene.assert_held_requests_are_sent();
 }
