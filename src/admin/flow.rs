@@ -1,6 +1,6 @@
 //! Messages that say what holds up a promoted source, for whom, and what ends it.
 //!
-//! A 503 alone suggests a storage in trouble. So each message says whether the endpoints take
+//! A 503 alone suggests a failing storage. So each message says whether the endpoints take
 //! requests, and sends the operator to the storage only if its latest requests have all failed.
 
 use crate::admin::group_faults::describe_sources;

@@ -179,27 +179,27 @@ fn a_standby_that_lags_is_awaited_for_one_window_and_then_not_until_it_has_caugh
 #[test]
 fn a_gap_holds_up_the_promoted_source_while_it_is_filled_and_for_gap_wait_at_most() {
     // The standby sends a round in so many seconds, or only a series from after the gap.
-    for (pace, fills_gap, waits) in [(5, true, 599..=602), (5, false, 0..=20), (30, true, 0..=20)] {
+    for (step, fills_gap, waits) in [(5, true, 599..=602), (5, false, 0..=20), (30, true, 0..=20)] {
         let mut scene = pair();
         let back = 10_000;
         scene.now = Millis(1000 * back);
         scene.ledger.set_present(UnixMillis(1000 * back as i64));
         let waited = (0..1_000).find(|elapsed| {
-            let (own, round) = (back + elapsed, 84 + 16 * (elapsed / pace) as i64);
+            let (own, round) = (back + elapsed, 84 + 16 * (elapsed / step) as i64);
             scene.drain_at(own);
             if elapsed % 16 == 0 {
                 push_backlog_of(&mut scene, A, &[up(own as i64), scraped(7, own as i64)]);
             }
-            if elapsed % pace == 0 && fills_gap {
+            if elapsed % step == 0 && fills_gap {
                 push_backlog_of(&mut scene, B, &[up(round), scraped(7, round)]);
-            } else if elapsed % pace == 0 {
+            } else if elapsed % step == 0 {
                 push_backlog_of(&mut scene, B, &[sample(9, own as i64)]);
             }
             scene.counts(A).stored > 10
         });
         // A hole may cost one window besides.
         let waits = *waits.start()..=(WINDOW.0 / 1000).max(*waits.end());
-        assert!(waited.is_some_and(|it| waits.contains(&it)), "{pace}, {fills_gap}: {waited:?}");
+        assert!(waited.is_some_and(|it| waits.contains(&it)), "{step}, {fills_gap}: {waited:?}");
     }
 }
 
