@@ -316,21 +316,27 @@ fn two_seats_whose_sources_come_to_send_the_same_series_become_one() {
     let pod = |(name, targets)| Pod { name, targets, client: proxy.connect() };
     let mut pods: Vec<Pod> = [("a", 0..5), ("b", 5..9)].into_iter().map(pod).collect();
     let start = now_ms();
-    for round in 0..90 {
-        if round == 30 {
-            assert_eq!(status(&proxy)["groups"][1]["promoted"], "b");
-            pods[1].targets = 0..5;
-            // Whoever is new has all series listed again.
-            pods.push(pod(("c", 0..5)));
+    // Series are compared by the proxy's clock, so no number of rounds is sure to be enough.
+    let mut rounds = 0..400;
+    let mut push_until = |pods: &mut [Pod], is_done: fn(&serde_json::Value) -> bool| loop {
+        let groups = status(&proxy)["groups"].clone();
+        let round = rounds.next().unwrap_or_else(|| panic!("{groups}"));
+        push_round(pods, start, round);
+        if is_done(&groups) {
+            return round + 1;
         }
-        push_round(&mut pods, start, round);
-    }
-    let groups = status(&proxy)["groups"].clone();
-    let sources = groups[0]["sources"].as_array().map(Vec::len);
-    assert_eq!((groups[0]["promoted"].as_str(), sources), (Some("a"), Some(3)), "{groups}");
-    for (target, rounds) in stored(&endpoint, start).into_iter().take(5) {
-        let last: Vec<i64> = rounds.into_iter().filter(|round| *round >= 80).collect();
-        assert_eq!(last, (80..90).collect::<Vec<_>>(), "{target}");
+    };
+    push_until(&mut pods, |groups| groups[1]["promoted"] == "b");
+    pods[1].targets = 0..5;
+    pods.push(pod(("c", 0..5)));
+    let merged = push_until(&mut pods, |groups| {
+        groups[0]["promoted"] == "a" && groups[0]["sources"].as_array().map(Vec::len) == Some(3)
+    });
+    (merged..merged + 10).for_each(|round| push_round(&mut pods, start, round));
+    let expected = Vec::from_iter(merged as i64..merged as i64 + 10);
+    for (target, mut rounds) in stored(&endpoint, start).into_iter().take(5) {
+        rounds.retain(|round| *round >= merged as i64);
+        assert_eq!(rounds, expected, "{target}");
     }
 }
 
