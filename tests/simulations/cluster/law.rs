@@ -53,7 +53,7 @@ impl Term<'_> {
             |it: &&Point| it.replica() == self.replica.0 && self.time.contains(&(it.at as u64));
         // The previous sample, with the times at which it was taken and stopped being due.
         let mut before: Option<(Point, u64, u64)> = None;
-        let (mut since, mut has_hole) = (0, false);
+        let (mut since, mut has_hole, fills) = (0, false, self.gap_fills());
         for &point in self.record.twins.iter().filter(is_due) {
             let (scraped, taken) = (point.at as u64, self.record.taken.get(&point).copied());
             let end = self.end_of(point, end_of_run);
@@ -72,7 +72,7 @@ impl Term<'_> {
             if end <= since + GRACE {
                 continue;
             }
-            let late = self.lateness(since..end, taken);
+            let late = self.lateness(since..end, taken, &fills);
             let allowed = GRACE * self.disturbances.count(since.saturating_sub(GRACE)..end).max(1)
                 + if has_hole { HOLD_WINDOW.0 } else { 0 };
             if late > allowed {
@@ -124,13 +124,12 @@ impl Term<'_> {
     }
 
     /// Returns how much of this time the source was refused, or the sample held, while the clock ran.
-    fn lateness(&self, time: Range<u64>, taken: u64) -> u64 {
+    fn lateness(&self, time: Range<u64>, taken: u64, fills: &[Range<u64>]) -> u64 {
         let within = |it: &Range<u64>| (it.clone(), time.clone());
         let refused = self.record.refused[self.replica.0].iter().map(within);
         let lost = refused.chain([within(&(taken..time.end))]);
         let down = Vec::from_iter(self.disturbances.outages(self.replica.1));
         let stopped = down.iter().chain(&self.record.stuck[self.replica.0]).map(within);
-        let fills = self.gap_fills();
         let with_fills = stopped.clone().chain(fills.iter().map(within));
         let late = covered(lost.clone().chain(stopped.clone())) - covered(stopped);
         let beside_fills = covered(lost.chain(with_fills.clone())) - covered(with_fills);
