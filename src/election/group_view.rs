@@ -71,7 +71,8 @@ impl NodeRole {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub listen: SocketAddr,
-    /// Changes when the node restarts, in which case it may have lost what was transferred to it.
+    /// About the process's start in Unix milliseconds. After a restart the node may have lost what was
+    /// transferred to it.
     pub generation: u64,
     /// When this node first heard of that process. Older requests may have gone to its predecessor.
     pub known_since: Millis,

@@ -118,9 +118,8 @@ impl GroupLedger {
         is_last.then_some(tracked_since)
     }
 
-    /// Returns the unsettled samples of the requests that match, oldest request first. A request
-    /// that was never acknowledged is left to its sender.
-    pub fn unsettled(&self, is_meant: impl Fn(RequestId) -> bool) -> Vec<Unsettled> {
+    /// Returns the unsettled samples of the requests that match, oldest request first.
+    pub fn unsettled(&self, is_meant: impl Fn(RequestId, Custody) -> bool) -> Vec<Unsettled> {
         let of = |held: &HeldRequest| {
             let places = (0..).zip(&held.samples);
             let in_doubt =
@@ -134,7 +133,7 @@ impl GroupLedger {
         let mut all: Vec<_> = self
             .held
             .iter()
-            .filter(|it| it.1.custody == Custody::Ledger && is_meant(it.1.id))
+            .filter(|it| is_meant(it.1.id, it.1.custody))
             .map(|it| of(it.1))
             .collect();
         all.sort_unstable_by_key(|it| it.request);

@@ -60,6 +60,9 @@ const UNREAD_RETRY: Millis = Millis(1_000);
 /// Rejected requests to remember: a sender may be retrying one per shard.
 const REJECTED_MAX: usize = 256;
 
+/// Requests of a mirror's backlog that may wait for the next transfer, outside `--hold-memory`.
+const BEFORE_LEADER_MAX: usize = 256;
+
 /// The state of a ledger that other threads read without its lock.
 #[derive(Debug, Default)]
 pub struct PublishedLedgerState {
@@ -216,6 +219,10 @@ struct HeldBody {
 struct Transfers {
     current: Option<Transfer>,
     is_sending: bool,
+    /// A mirror's requests that were scraped before the leader started, until a transfer takes them.
+    before_leader: Vec<HeldBody>,
+    /// The last leader whose reports of stored samples have arrived.
+    heard_from: Option<Peer>,
     /// The leader to which the last transfer failed, and when.
     failed: Option<(Peer, Millis)>,
     /// The node is shutting down, and must hand over its held requests.
@@ -441,7 +448,15 @@ impl LedgerDriver {
         let is_mirrored =
             self.ledger.role() == LedgerRole::Follows && self.context.settings.load().is_mirror;
         let also_at = if is_mirrored { OtherHolder::Mirror } else { OtherHolder::Nobody };
-        let intake = self.take_in(HeldBody::of(source, request, also_at, at), reading, pusher, at);
+        let mut body = HeldBody::of(source, request, also_at, at);
+        let first = reading.as_ref().and_then(|it| it.samples.first()).filter(|_| is_mirrored);
+        let early = first.and_then(|it| self.if_before_leader(&mut body, it.time));
+        if early.is_some() && self.transfers.before_leader.len() >= BEFORE_LEADER_MAX {
+            return IntakeOutcome::Full;
+        }
+        let intake = self.take_in(body, reading, pusher, at);
+        let early = early.filter(|_| matches!(intake, IntakeOutcome::Taken { .. }));
+        self.transfers.before_leader.extend(early);
         self.unanswered +=
             usize::from(matches!(intake, IntakeOutcome::Taken { outgoing: Some(_), .. }));
         self.release();

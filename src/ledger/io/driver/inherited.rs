@@ -83,6 +83,7 @@ impl LedgerDriver {
             (Inherited::Answered(digest), _) => {
                 if let Some((source, samples, _)) = self.sent_elsewhere.remove(digest) {
                     self.body_bytes -= size_of_val::<[Sample]>(&samples);
+                    self.before_stored_elsewhere(at.now);
                     self.ledger.on_stored_elsewhere(source, &samples, at.now);
                 }
             }

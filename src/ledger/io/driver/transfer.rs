@@ -8,7 +8,7 @@
 //! |---|---|---|---|
 //! | the leader | its successor | on a planned stop, or at an operator's request | the table and all held requests |
 //! | a follower | the leader | it was the leader, has restarted, or finds a new leader | the requests that the leader may lack |
-//! | a mirror | the leader | it stops, or the leader has just started or does not hear a source | the requests that it has acknowledged |
+//! | a mirror | the leader | it stops, the leader does not hear a source, or has started after the samples were scraped | the requests that it has acknowledged |
 //!
 //! The sender keeps everything, and the receiver discards duplicates. So a transfer can safely fail
 //! or be repeated.
@@ -32,6 +32,7 @@ use crate::ledger::group_ledger::transfer::Unsettled;
 use crate::ledger::io::body_reader::{BodyReader, OutgoingContent};
 use crate::ledger::io::context::Moment;
 use crate::ledger::rule::{LedgerRole, TrackedSince};
+use crate::ledger::state::held::Custody;
 use crate::ledger::state::sources::Slot;
 use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::series::SeriesId;
@@ -99,8 +100,25 @@ impl LedgerDriver {
     pub fn has_untransferred(&self) -> bool {
         let has_failed = |leader: &Peer| self.transfers.failed.is_some_and(|it| it.0 == *leader);
         let leader = self.group.other_leader().filter(|it| !has_failed(it));
-        leader
-            .is_some_and(|leader| self.bodies.values().any(|it| self.needs_transfer_to(leader, it)))
+        leader.is_some_and(|leader| self.may_lack_any(leader))
+    }
+
+    fn may_lack_any(&self, leader: Peer) -> bool {
+        !self.transfers.before_leader.is_empty()
+            || self.bodies.values().any(|it| self.needs_transfer_to(leader, it))
+    }
+
+    /// Returns a copy for the leader if a mirror's request was scraped before that process started. Its
+    /// predecessor may have acknowledged the request, and died with it. The ledger's own copy is not
+    /// enough: the leader may have stored later samples, which cover it.
+    pub(super) fn if_before_leader(
+        &self,
+        body: &mut HeldBody,
+        scraped: UnixMillis,
+    ) -> Option<HeldBody> {
+        let leader = self.group.other_leader().filter(|it| scraped.0 < it.generation as i64)?;
+        body.also_at = OtherHolder::Node(leader);
+        Some(HeldBody { recorded: scraped, ..body.clone() })
     }
 
     fn needs_transfer_to(&self, leader: Peer, body: &HeldBody) -> bool {
@@ -147,25 +165,42 @@ impl LedgerDriver {
         (self.unanswered == 0 || waited >= TRANSFER_BATCH_TIMEOUT).then_some(())?;
         self.transfers.awaits_responses_since = None;
         let known = self.ranking.sources.iter().map(|(_, source)| source.clone()).collect();
-        let mut transfer = self.build_transfer(lead.to, self.ledger.unsettled(|_| true), known);
+        // An unacknowledged request is left to its sender. But a sender has a queue for each mirror,
+        // and an earlier process of the next leader may have acknowledged it.
+        let is_mirror = self.context.settings.load().is_mirror;
+        let due = self.ledger.unsettled(|_, custody| is_mirror || custody == Custody::Ledger);
+        let mut transfer = self.build_transfer(lead.to, due, known);
         transfer.unsent.extend(self.unread.iter().map(|body| (body.clone(), None)));
         let table = (!transfer.sources.is_empty()).then(|| self.ledger.begin_export());
         let requests = self.bodies.keys().copied().collect();
         Some(Transfer { lead: Some(lead), table, requests, ..transfer })
     }
 
+    /// Starts the transfer to a new leader before its first report of stored samples is applied.
+    /// Otherwise the older samples that it lacks would be discarded here as covered.
+    pub(super) fn before_stored_elsewhere(&mut self, now: Millis) {
+        if let Some(leader) = self.group.other_leader()
+            && self.transfers.current.is_none()
+            && self.transfers.heard_from.replace(leader) != Some(leader)
+        {
+            self.transfers.current = self.begin_transfer_to(leader, now);
+        }
+    }
+
     /// On a follower, starts transferring the held requests that the leader may lack.
     fn begin_transfer_to(&mut self, leader: Peer, now: Millis) -> Option<Transfer> {
         let is_paused =
             |(node, at): (Peer, Millis)| node == leader && now.since(at) < COPIES_FAILURE_BACKOFF;
-        (self.ledger.role() == LedgerRole::Follows
-            && !self.transfers.failed.is_some_and(is_paused))
-        .then_some(())?;
+        if self.ledger.role() != LedgerRole::Follows || self.transfers.failed.is_some_and(is_paused)
+        {
+            self.transfers.before_leader.clear();
+            return None;
+        }
         // Read this before the bodies: the cluster thread may flag another source meanwhile.
         let sources = self.ranking.sources.iter().map(|(_, source)| source);
         let unheard: Vec<_> =
             sources.filter(|it| it.mirror.reach() == MirrorReach::OnlyHere).collect();
-        if !self.bodies.values().any(|body| self.needs_transfer_to(leader, body)) {
+        if !self.may_lack_any(leader) {
             unheard.into_iter().for_each(|source| source.mirror.on_transferred());
             return None;
         }
@@ -175,10 +210,17 @@ impl LedgerDriver {
         // Samples that were sent without a final response would be resent by the leader, whatever
         // it has stored since. So transfer them as ordinary held samples.
         let as_held = |it: Unsettled| Unsettled { has_waiting: true, in_doubt: Vec::new(), ..it };
-        let due = self.ledger.unsettled(is_due).into_iter().map(as_held).collect();
+        let due = self.ledger.unsettled(|it, custody| custody == Custody::Ledger && is_due(it));
+        let due = due.into_iter().map(as_held).collect();
         // The leader lacks nothing of a request that was never acknowledged.
         let requests = self.bodies.keys().copied().filter(|it| is_due(*it)).collect();
-        Some(Transfer { requests, ..self.build_transfer(leader, due, Vec::new()) })
+        let early = std::mem::take(&mut self.transfers.before_leader);
+        let mut sources = Vec::from_iter(early.iter().map(|it| it.source.clone()));
+        sources.sort_unstable_by_key(|it| it.id);
+        sources.dedup_by_key(|it| it.id);
+        let mut transfer = self.build_transfer(leader, due, sources);
+        transfer.unsent.extend(early.into_iter().map(|body| (body, None)));
+        Some(Transfer { requests, ..transfer })
     }
 
     fn build_transfer(
@@ -272,6 +314,10 @@ impl LedgerDriver {
     ) -> Result<(), TransferInProgress> {
         if self.group.lead_transfer().is_some() {
             return Err(TransferInProgress);
+        }
+        // The election first: a change of ranks on a leader would count as a failover.
+        if self.ledger.role() == LedgerRole::Follows {
+            self.follow_election(Some(source), at);
         }
         self.follow_lead(at);
         let is_copied =

@@ -109,6 +109,7 @@ impl LedgerDriver {
         };
         match (self.ledger.role() == LedgerRole::Follows, role == LedgerRole::Follows) {
             (true, false) => {
+                self.transfers.before_leader.clear();
                 self.follow_tracked_since();
                 self.begin_reading(at);
             }
