@@ -409,7 +409,7 @@ impl GroupLedger {
     /// Settles the waiting samples of a series that are covered by what the endpoints have acknowledged.
     fn drop_covered(&mut self, index: SeriesIndex, now: Millis) {
         while let Some(link) = self.table[index].held.some() {
-            self.forget_future(link);
+            self.forget_future(link, false);
             let is_past = || self.table[index].stored().is_past(self.held.stamp(link));
             let may_end = match self.held[link].state {
                 State::Waiting => true,
@@ -431,19 +431,22 @@ impl GroupLedger {
     }
 
     /// Forgets a stored timestamp that lies in the future. It would make this current sample look
-    /// redundant. A standby that lags behind an exporter whose clock is ahead sends current timestamps
-    /// too, so a standby's sample counts only if its own clock has gone back.
-    fn forget_future(&mut self, link: Link) {
+    /// redundant. A source that lags behind an exporter whose clock is ahead sends current timestamps
+    /// too. So the sample must have arrived after its source's future one (`is_step_back`), or be of a
+    /// promoted source that has sent none.
+    fn forget_future(&mut self, link: Link, is_step_back: bool) {
         let (HeldSample { series, time, .. }, source) =
             (self.held[link], self.held[link.request].source);
         let (series, future) =
             (&mut self.table[series], self.present + 3 * CLOCK_AHEAD_TOLERANCE_MS);
-        let has_gone_back = series.newest_of(source).is_some_and(|it| it.time() > future)
-            && self.held.chain(link).all(|it| self.held[it].time <= future);
-        let is_hidden = series.stored().newest.is_some_and(|it| it.time() > future);
-        if time <= self.present + CLOCK_AHEAD_TOLERANCE_MS
-            && (has_gone_back || is_hidden && self.sources.is_promoted(source))
-        {
+        let is_wrong = match series.newest_of(source).is_some_and(|it| it.time() > future) {
+            true => is_step_back && self.held.chain(link).all(|it| self.held[it].time <= future),
+            false => {
+                series.stored().newest.is_some_and(|it| it.time() > future)
+                    && self.sources.is_promoted(source)
+            }
+        };
+        if is_wrong && time <= self.present + CLOCK_AHEAD_TOLERANCE_MS {
             series.forget_after(future, source);
         }
     }
@@ -451,9 +454,10 @@ impl GroupLedger {
     /// Returns whether a refused sample that is older than the stored one is given up: it is a
     /// standby's, and the endpoints refuse it in particular or take no late samples.
     fn is_overtaken(&self, link: Link) -> bool {
-        let request = &self.held[link.request];
-        !self.sources.is_promoted(request.source)
-            && !self.held[link].is_backfill
+        let (request, sample) = (&self.held[link.request], &self.held[link]);
+        let newest = self.table[sample.series].stored().newest;
+        !self.is_promoted_own(link.request)
+            && !(sample.is_backfill && newest.is_some_and(|it| it.source() == request.source))
             && (request.retry.is_singled_out || self.settings.out_of_order == OutOfOrder::Refused)
     }
 

@@ -1214,7 +1214,7 @@ fn a_sample_in_doubt_keeps_its_round_though_a_follower_has_learned_too_long_an_i
         scene.ledger.on_stored_elsewhere(A, &[sample(7, second)], now);
     }
     scene.ledger.on_sent_elsewhere(B, &[sample(7, 46)], now);
-    assert!(scene.push(A, 48).is_none());
+    assert!(scene.push(A, 46).is_none());
     scene.ledger.set_role(LedgerRole::Leads, scene.now);
     scene.drain_at(50);
     assert_eq!((scene.counts(B).stored, scene.counts(A).stored), (1, 0));

@@ -827,7 +827,8 @@ impl Rule<'_> {
         (!is_denied).then_some(if predecessor.is_some_and(is_recent) { last } else { promoted })
     }
 
-    fn is_passed_by_owner(&self, link: Link) -> bool {
+    /// Returns whether a sample is of a per-replica counter that comes from another source.
+    pub fn is_passed_by_owner(&self, link: Link) -> bool {
         self.owner(link).is_some_and(|it| it != self.held[link.request].source)
     }
 }
@@ -1146,15 +1147,15 @@ impl Rule<'_> {
         // and that leader skipped them; and a retry may contain samples that were covered or passed
         // on the first attempt.
         let (sample, request) = (self.held.stamp(link), &self.held[link.request]);
-        let is_last = newest.source() == sample.source()
-            && request.arrived >= self.waits.leads_since
+        let is_first_hand = request.arrived >= self.waits.leads_since
             && sample.time() > self.sources[sample.source()].duplicates_until;
+        let is_last = newest.source() == sample.source() && is_first_hand;
         let has_rival = || self.series.is_mixed() || self.better_sources(link).next().is_some();
         let is_own = is_last && !(request.is_retry && has_rival());
         let is_promoted = self.sources.is_promoted(sample.source());
         let may_fill = is_own || is_promoted || self.out_of_order == OutOfOrder::Allowed;
-        let is_backfill =
-            is_last && self.held[link].is_backfill || is_own && self.is_before_first(link);
+        let is_backfill = (is_last || is_promoted && is_first_hand) && self.held[link].is_backfill
+            || is_own && self.is_before_first(link);
         let is_lacked = self.late_round_presence(link).is_some()
             || is_promoted && self.is_round_lacked(link, newest);
         (may_fill && is_lacked || is_backfill) && !request.is_own && self.role == LedgerRole::Leads
@@ -1165,16 +1166,16 @@ impl Rule<'_> {
     fn is_round_lacked(&self, link: Link, newest: Stamp) -> bool {
         let (HeldSample { kind, series, time, follows_value, is_passed_over, .. }, request) =
             (self.held[link], &self.held[link.request]);
-        let is_first_hand = self.sources.preferred_source(request.source, time) == request.source
-            && request.arrived >= self.waits.leads_since
-            && (time > self.sources[request.source].duplicates_until.max(self.tracked_since.time)
-                || request.is_inherited)
+        let is_wanted = self.sources.preferred_source(request.source, time) == request.source
             && (time < newest.time() || newest.is_marker() && kind != Kind::StaleMarker)
             && !(is_passed_over || self.is_passed_by_owner(link));
+        let is_first_hand = request.arrived >= self.waits.leads_since
+            && (time > self.sources[request.source].duplicates_until.max(self.tracked_since.time)
+                || request.is_inherited);
         let is_certain =
             !self.targets.may_interval_be_too_long(self.held[link].scope, self.series.estimator);
-        let Some(interval) = self.interval(link).filter(|_| is_first_hand && is_certain) else {
-            return is_first_hand && !request.is_retry;
+        let Some(interval) = self.interval(link).filter(|_| is_wanted && is_certain) else {
+            return is_wanted && is_first_hand && !request.is_retry;
         };
         let gap = self.gaps.gap_containing(series, time, interval).map(|([_, end], _)| end);
         let is_open = self.stored.value_time.is_none_or(|it| time > it + interval.half());
@@ -1182,7 +1183,7 @@ impl Rule<'_> {
         let unknown = (time < self.gaps.forgotten_until()).then_some(newest.time());
         // Only a recorded gap shows that the first attempt has not delivered it.
         let unrecorded = unknown.or(before_first).filter(|_| !request.is_retry);
-        let end = gap.or(is_open.then_some(newest.time())).or(unrecorded);
+        let end = gap.or(is_open.then_some(newest.time()).or(unrecorded).filter(|_| is_first_hand));
         end.is_some_and(|end| {
             kind != Kind::StaleMarker
                 || (follows_value || request.is_retry) && end - time > interval.gap

@@ -15,7 +15,7 @@ use crate::base::limits::{SENDER_LAG_MAX, SENDER_RETRIES_WITHIN};
 use crate::base::time::Millis;
 use crate::ledger::reports::flow::Hindrance;
 use crate::ledger::rule::LedgerRole;
-use crate::ledger::state::link::{Link, SeriesIndex};
+use crate::ledger::state::link::Link;
 use crate::ledger::state::sources::Slot;
 use crate::ledger::state::table::EntryPredictor;
 use crate::wire::remote_write::samples::Sample;
@@ -186,7 +186,12 @@ impl GroupLedger {
             };
             let lead_max = self.waits().lead_ms_max(series).saturating_add(late);
             let is_ahead = oldest.saturating_add(lead_max) < time.min(position);
-            if !is_ahead && self.room < Room::Short || self.moves_on(index, source) {
+            if !is_ahead && self.room < Room::Short {
+                continue;
+            }
+            let refused = self.first_failing(index).map(|it| &self.held[it.request]);
+            // The source's next sample ends the wait for the retry of an unacknowledged one.
+            if refused.is_some_and(|it| it.source == source && it.is_senders_business()) {
                 continue;
             }
             let is_own = |it: Link| self.held[it.request].source == source;
@@ -202,20 +207,11 @@ impl GroupLedger {
             met.own_samples += usize::from(has_own);
             if has_own {
                 met.gap |= is_in_gap;
-                let refused = self.first_refused(index, self.table[index].held);
-                let refused = refused.map(|it| self.held[it.request].source);
+                let refused = refused.map(|it| it.source);
                 met.refused = met.refused.filter(|it| *it != source).or(refused).or(met.refused);
             }
         }
         met
-    }
-
-    /// Returns whether a series awaits the retry of a request that its source has not had
-    /// acknowledged. The source's next sample ends that wait.
-    fn moves_on(&self, index: SeriesIndex, source: Slot) -> bool {
-        let request =
-            self.first_refused(index, self.table[index].held).map(|it| &self.held[it.request]);
-        request.is_some_and(|it| it.source == source && it.is_senders_business())
     }
 
     /// Returns whether each replica that may be awaited has reached this position.

@@ -316,21 +316,23 @@ impl GroupLedger {
             links.sort_by_key(|link| self.held[*link].time);
         }
         for link in links.iter().copied() {
+            let is_overtaking = std::mem::take(&mut self.held[link].is_overtaking);
             match answer {
                 Answer::Denied => self.on_denied(link),
                 _ if is_final => self.on_decided(link, answer, now),
-                _ if std::mem::take(&mut self.held[link].is_overtaking) => {
+                // A storage that throttles keeps part of the request, so earlier samples are too late.
+                Answer::Throttled { .. } => self.on_refused(link, RetryCause::Throttled),
+                _ if is_overtaking => {
                     self.held[link].state = State::Waiting;
                     self.outage.begin(now);
                 }
-                Answer::Throttled { .. } => self.on_refused(link, RetryCause::Throttled),
                 _ => self.on_refused(link, RetryCause::Failed),
             }
         }
         let series: Vec<_> = links.into_iter().map(|link| self.held[link].series).collect();
         series.iter().for_each(|index| self.table[*index].flight.on_answered());
         if is_probe_due {
-            self.choose_probe(if self.sources.is_promoted(source) { &[] } else { &series });
+            self.choose_probe(if self.is_promoted_own(request) { &[] } else { &series });
         }
         if !is_final {
             self.give_up_if_hopeless(request, now);

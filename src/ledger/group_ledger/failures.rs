@@ -3,6 +3,7 @@
 //! | the samples are | and are |
 //! |---|---|
 //! | not acknowledged: their sender got that response | left to the sender. They keep their rounds until it retries, and are forgotten when it moves on or is lost |
+//! | inherited as sent, and perhaps acknowledged | retried through an outage. Once the endpoints take others, they count as not acknowledged |
 //! | a standby's | retried. Once the endpoints have taken other requests meanwhile, the promoted source's samples overtake them. If those are stored, the standby's are given up |
 //! | the promoted source's, acknowledged | retried for good, as it would retry them itself. They block their own series, until an operator skips them |
 //!
@@ -17,6 +18,7 @@ use crate::ledger::rule::LedgerRole;
 use crate::ledger::state::held::{Custody, HeldRequest, RetryCause, SHORT_CHAIN_MAX, State};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::outage::FAILING_TOLERATED;
+use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::Slot;
 
 /// Why acknowledged samples are no longer retried.
@@ -50,15 +52,28 @@ impl GroupLedger {
 
     /// Marks a sample as awaiting a retry.
     pub(super) fn on_refused(&mut self, link: Link, cause: RetryCause) {
-        self.held[link].state = State::Refused(cause);
+        let series = &mut self.table[self.held[link].series];
+        self.held.set_refused((series.held, link), cause, !series.flight.has_refused());
         self.refused += 1;
-        self.table[self.held[link].series].flight.add_refused();
+        series.flight.add_refused();
     }
 
     /// Returns the first sample from `first` on that awaits a retry.
     pub(super) fn first_refused(&self, index: SeriesIndex, first: Link) -> Option<Link> {
         self.table[index].flight.has_refused().then_some(())?;
-        self.held.chain(first).find(|it| self.held[*it].state.is_refused())
+        self.held.first_refused(first)
+    }
+
+    /// Returns a sample of the series that awaits a retry, or is being retried. With endpoints that
+    /// hang, a refused sample is nearly always in flight.
+    pub(super) fn first_failing(&self, index: SeriesIndex) -> Option<Link> {
+        let series = &self.table[index];
+        let is_retried = |it: &Link| {
+            self.held[*it].state == State::InFlight && self.held[it.request].retry.has_failed()
+        };
+        let may_be_retried = series.flight.is_in_flight() && self.is_failing();
+        let retried = may_be_retried.then(|| self.held.chain(series.held).find(is_retried));
+        retried.flatten().or_else(|| self.first_refused(index, series.held))
     }
 
     /// Returns when a refused sample is sent again.
@@ -77,20 +92,19 @@ impl GroupLedger {
     }
 
     /// Returns whether the sender of an unacknowledged sample has sent a newer one of its series in
-    /// another request.
+    /// a later request.
     pub(super) fn has_moved_on(&self, link: Link) -> bool {
         let (request, series) = (&self.held[link.request], &self.table[self.held[link].series]);
-        let Some(newest) =
-            series.newest_of(request.source).filter(|_| request.is_senders_business())
-        else {
-            return false;
-        };
+        // A sample that has come through a mirror says nothing about the queue to this node.
+        let is_direct = |it: &Stamp| it.time() > self.sources[request.source].duplicates_until;
+        let newest = series.newest_of(request.source).filter(is_direct);
+        let Some(newest) = newest.filter(|_| request.is_senders_business()) else { return false };
         let mut near = self.held.chain(link).take(SHORT_CHAIN_MAX);
         let is_newest = |it: &Link| self.held.stamp(*it) == newest;
         // In a long chain, the request's own samples may hide the answer until the sender is past them.
         newest.time() > request.newest
             || newest.time() > self.held[link].time
-                && near.find(is_newest).is_some_and(|it| it.request != link.request)
+                && near.find(is_newest).is_some_and(|it| self.held[it.request].id > request.id)
     }
 
     /// Forgets the unacknowledged requests whose senders are lost, or have passed them.
@@ -144,9 +158,11 @@ impl GroupLedger {
     /// Each of them could hold up the promoted source as long again.
     pub(super) fn on_overtaken(&mut self, link: Link) {
         let request = &self.held[link.request];
-        match request.is_senders_business() {
-            true => self.end(link, |_| {}),
-            false => self.give_up_all(self.held[link].series, request.source, GivenUp::Refused),
+        match request.custody {
+            Custody::Sender | Custody::Unknown => self.end(link, |_| {}),
+            Custody::Ledger => {
+                self.give_up_all(self.held[link].series, request.source, GivenUp::Refused)
+            }
         }
     }
 

@@ -8,6 +8,7 @@
 //! simulation and a fuzz target check that a ledger
 //! [without the fast path](super::LedgerSettings::uses_fast_path) behaves identically.
 
+use super::intake::own_interval;
 use super::{CLOCK_AHEAD_TOLERANCE_MS, GroupLedger};
 use crate::base::time::Millis;
 use crate::ledger::rule::{FastPath, LedgerRole, Next};
@@ -117,6 +118,8 @@ impl GroupLedger {
                 let mut estimator = series.estimator;
                 estimator.on_distance(sample.time() - previous.time(), timing);
                 let interval = estimator.interval_since(series.estimator, timing);
+                let interval = own_interval(&self.sources, [previous, sample])
+                    .map_or(interval, |it| it.min(interval));
                 entry.insert((history, (estimator, interval))).1
             }
         };

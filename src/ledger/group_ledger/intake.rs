@@ -19,7 +19,7 @@ use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::progress::Tail;
 use crate::ledger::state::retries::{Fingerprint, Retry};
 use crate::ledger::state::series::Stamp;
-use crate::ledger::state::sources::{Slot, required_watermark};
+use crate::ledger::state::sources::{Slot, Sources, required_watermark};
 use crate::ledger::state::table::{EntryPredictor, PREFETCHED_MAX};
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
@@ -199,7 +199,8 @@ impl GroupLedger {
             }
         }
         let waits = |it: &HeldSample| matches!(it.state, State::Waiting | State::Refused(_));
-        let (request, is_held) = (self.held[index].id, self.held[index].samples.iter().any(waits));
+        let HeldRequest { id: request, has_waited, ref samples, .. } = self.held[index];
+        let is_held = has_waited || samples.iter().any(waits);
         let is_paced =
             met.is_some_and(|met| self.is_paced(source, met, batch.is_some())) && is_held;
         (self.held[index].has_waited, self.held[index].is_paced) = (is_held, is_paced);
@@ -277,7 +278,7 @@ impl GroupLedger {
             self.find_series(source, samples, may_grow, minute);
         let request = self.held.add(source, found, now, self.outage.stopped());
         if via == ArrivalRoute::Sent {
-            self.held[request].custody = Custody::Sender;
+            self.held[request].custody = Custody::Unknown;
         }
         self.held.add_work_done(samples.len());
         self.sources[source].held_requests += 1;
@@ -333,7 +334,10 @@ impl GroupLedger {
                 {
                     self.check_absence(link, role, now);
                 }
-                is_older = self.link_sample(link, timing, is_retry, now);
+                is_older = self.link_sample(link, timing, (is_retry, via), now);
+                if is_older && !is_retry && self.held[link].state == State::Waiting {
+                    self.forget_future(link, true);
+                }
                 self.held[link].is_backfill |=
                     given_up.as_ref().is_some_and(|it| it.has(link.place));
                 unusual.push(series);
@@ -466,7 +470,13 @@ impl GroupLedger {
     }
 
     /// Links a sample into its series. Returns whether its source has already sent a newer one.
-    fn link_sample(&mut self, link: Link, timing: Timing, is_retry: bool, now: Millis) -> bool {
+    fn link_sample(
+        &mut self,
+        link: Link,
+        timing: Timing,
+        (is_retry, via): (bool, ArrivalRoute),
+        now: Millis,
+    ) -> bool {
         let (index, stamp) = (self.held[link].series, self.held.stamp(link));
         let series = &mut self.table[index];
         let last = series.newest_of(stamp.source());
@@ -474,7 +484,7 @@ impl GroupLedger {
         self.held[link].follows_value =
             is_older || last.map_or(series.has_all_senders(), |it| !it.is_marker());
         let before = series.estimator;
-        let own_interval = series.on_sample(stamp, timing, |source| self.sources.rank_of(source));
+        let old_interval = series.on_sample(stamp, timing, |source| self.sources.rank_of(source));
         let interval = series.estimator.interval_since(before, timing);
         // The distance between a series' first two samples is taken as its interval. If a shorter
         // distance follows, the first one was a gap, so record that gap now.
@@ -487,8 +497,9 @@ impl GroupLedger {
         {
             self.gaps.on_stored(index, (values, GapKind::Missed), interval, now);
         }
-        let interval = own_interval
-            .map_or(interval, |interval_ms| interval.min(PackedInterval::of(interval_ms)));
+        let own = last.and_then(|last| own_interval(&self.sources, [last, stamp]));
+        let own = old_interval.map(PackedInterval::of).or(own);
+        let interval = own.map_or(interval, |it| it.min(interval));
         // An unconfirmed interval that equals the target's will not turn out shorter.
         let is_known = || self.targets.has_interval(self.held[link].scope, interval);
         self.held[link].interval = if !series.estimator.is_confirmed() && is_known() {
@@ -505,10 +516,15 @@ impl GroupLedger {
                 self.held.link(&mut series.held, link);
                 self.held.inherit_interval(link);
             }
-            // An earlier copy of the sample is in flight, and stays held until it is stored. The
-            // retry gets a 2xx, so that copy is the ledger's to deliver.
-            Some((twin, HeldSample { state: State::InFlight, .. })) => {
+            // An earlier copy is in flight, or has been acknowledged. The retry gets a 2xx, so that
+            // copy is the ledger's to deliver.
+            Some((twin, HeldSample { state, .. }))
+                if state == State::InFlight
+                    || via == ArrivalRoute::Source
+                        && self.held[twin.request].custody == Custody::Ledger =>
+            {
                 self.held[twin.request].custody = Custody::Ledger;
+                self.held[link.request].has_waited = true;
                 self.held.settle(link);
             }
             // A retry replaces the first attempt, so that its source gets the endpoints' response.
@@ -596,6 +612,20 @@ impl GroupLedger {
         }
         self.sources[own].overlap = Some(overlap);
     }
+}
+
+/// Returns the interval that two successive values of the promoted source show. The series' estimate
+/// may come from a standby that is ahead, and a longer one would make the second value look covered.
+pub(super) fn own_interval(
+    sources: &Sources,
+    [previous, sample]: [Stamp; 2],
+) -> Option<PackedInterval> {
+    let distance = sample.time() - previous.time();
+    let is_shown = distance > 0 && !previous.is_marker() && !sample.is_marker();
+    let is_wanted = is_shown
+        && sources.is_promoted(sample.source())
+        && sources.preferred_source(sample.source(), sample.time()) == sample.source();
+    is_wanted.then(|| PackedInterval::of(distance)).filter(|it| it.is_whole())
 }
 
 /// Returns the step between the samples of a request that are used to count shared series.

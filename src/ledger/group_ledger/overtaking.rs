@@ -7,7 +7,7 @@ use super::{GroupLedger, Room};
 use crate::base::time::Millis;
 use crate::ledger::reports::flow::Hindrance;
 use crate::ledger::rule::{LedgerRole, Next};
-use crate::ledger::state::held::{HeldSample, State};
+use crate::ledger::state::held::{Custody, HeldRequest, HeldSample, State};
 use crate::ledger::state::intervals::{Interval, PackedInterval};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::outage::FAILING_TOLERATED;
@@ -20,7 +20,7 @@ use crate::wire::remote_write::samples::Kind;
 const PROBE_CANDIDATES_MAX: usize = 10_000;
 
 /// Hardly any series is scraped more often.
-const SHORT_INTERVAL_MS: i64 = 5_000;
+const SHORT_INTERVAL_MS: i64 = 1_000;
 
 impl GroupLedger {
     /// Returns whether a source is promoted, and this node sends its samples.
@@ -36,6 +36,12 @@ impl GroupLedger {
         promoted.min_by_key(|it| self.sources[it.source()].rank).map(|it| (it.source(), it.time()))
     }
 
+    /// Returns whether a promoted source counts on this request, so that no other overtakes it.
+    pub(super) fn is_promoted_own(&self, request: RequestIndex) -> bool {
+        let HeldRequest { source, custody, .. } = self.held[request];
+        self.sources.is_promoted(source) && custody != Custody::Unknown
+    }
+
     /// Returns the promoted source's next sample, if it goes now, whatever is held before it from
     /// `first` on.
     pub(super) fn overtaker(&self, index: SeriesIndex, first: Link, now: Millis) -> Option<Link> {
@@ -44,19 +50,21 @@ impl GroupLedger {
             return None;
         }
         let (promoted, _) = self.promoted_in_chain(index, first)?;
-        let refused = self.first_refused(index, first).map(|it| &self.held[it.request]);
-        let is_in_the_way =
-            refused.is_some_and(|it| it.retry.is_refused_alone_for(FAILING_TOLERATED));
+        let (refused, is_own) = (self.first_refused(index, first), |it: Link| {
+            self.held[it.request].source == promoted && self.is_promoted_own(it.request)
+        });
+        let is_in_the_way = refused
+            .is_some_and(|it| self.held[it.request].retry.is_refused_alone_for(FAILING_TOLERATED));
         let is_before_gap = |it: Link| {
             let sample = (&self.table[index], self.held[it].time);
             self.waits().gap_ends(sample, &self.sources[promoted], now).is_none()
         };
         let is_wanted = is_probe || is_in_the_way || self.has_overdue && is_before_gap(first);
-        (is_wanted && refused.is_none_or(|it| it.source != promoted)).then_some(())?;
-        let link = self.held.chain(first).find(|it| self.held[it.request].source == promoted)?;
-        let is_due =
-            is_probe || is_in_the_way || self.held[link.request].is_overdue && is_before_gap(link);
-        (is_due && self.held[link].state == State::Waiting).then_some(link)
+        (is_wanted && !refused.is_some_and(is_own)).then_some(())?;
+        let link = self.held.chain(first).find(|it| is_own(*it))?;
+        let is_due = is_in_the_way || self.held[link.request].is_overdue && is_before_gap(link);
+        let is_pausing = self.held[link].state.is_refused() && now < self.retry_due(link);
+        (is_probe || is_due && !is_pausing).then_some(link)
     }
 
     /// Returns whether a sample is the promoted source's, and nothing that is stored makes it needless.
@@ -64,16 +72,19 @@ impl GroupLedger {
     pub(super) fn is_due(&self, link: Link, stored: Stored) -> bool {
         let (sample, index) = (self.held.stamp(link), self.held[link].series);
         let is_needless = || match stored.newest {
-            None => sample.is_marker(),
-            Some(newest) if stored.is_past(sample) || sample.is_marker() && newest.is_marker() => {
-                true
+            None => sample.is_marker() && !self.held[link].follows_value,
+            Some(_) if stored.is_past(sample) => true,
+            // The storage may have a later value, of a request that failed and was forgotten.
+            Some(newest) if sample.is_marker() && newest.is_marker() => {
+                !self.held[link].follows_value
+                    || sample.time() - newest.time() <= self.safe_interval(link).gap
             }
             Some(newest) if newest.source() == sample.source() => false,
             Some(_) => stored.value_time >= Some(sample.time() - self.safe_interval(link).half()),
         };
         self.is_leading_source(sample.source())
             && self.sources.preferred_source(sample.source(), sample.time()) == sample.source()
-            && !self.counters.is_per_replica(index)
+            && !self.rule(index, stored).is_passed_by_owner(link)
             && !is_needless()
     }
 
@@ -100,7 +111,6 @@ impl GroupLedger {
         match next {
             Next::Goes(link, _) => chain
                 .take_while(|it| *it != link)
-                .filter(is_own)
                 .find(|it| self.is_due(*it, stored) && !self.is_replaced(*it, link, stored)),
             Next::Passed { link, .. } => Some(link).filter(|it| self.is_due(*it, stored)),
             Next::Nothing => chain.find(|it| self.is_due(*it, stored)),
@@ -173,8 +183,12 @@ impl GroupLedger {
         let own_first = |index: SeriesIndex| {
             let first = self.table[index].held.some()?;
             let (promoted, _) = self.promoted_in_chain(index, first)?;
-            let own = self.held.chain(first).find(|it| self.held[it.request].source == promoted)?;
-            (self.held[own].state == State::Waiting).then_some((index, own.request))
+            let own = self.held.chain(first).find(|it| {
+                self.held[it.request].source == promoted && self.is_promoted_own(it.request)
+            })?;
+            let is_behind = self.held[own].state == State::Waiting
+                || self.first_refused(index, first).is_some_and(|it| it != own);
+            is_behind.then_some((index, own.request))
         };
         let found = failed.iter().copied().chain(waiting).find_map(own_first);
         self.probe = found.map(|(index, _)| index);

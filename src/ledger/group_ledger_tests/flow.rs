@@ -1,6 +1,7 @@
 //! Duty 1: scenes in which something could hold up the promoted source.
 
 use super::*;
+use crate::ledger::state::held::Custody;
 
 fn request_of(scene: &mut Scene, source: SourceId, samples: &[Sample]) -> Option<Batch> {
     match scene.ledger.on_request(source, samples, scene.now) {
@@ -28,6 +29,17 @@ fn run_picky(scene: &mut Scene, until: u64, is_refused: impl Fn(&Scene, &Batch) 
         }
         let batch = request_of(scene, A, &[sample(8, second as i64)]);
         scene.answer(batch.expect("nothing holds up another series"), Answer::Stored);
+    }
+}
+
+/// Runs until `until` without any push. The storage fails each batch that begins with this sample.
+fn run_refusing(scene: &mut Scene, (source, second): (SourceId, i64), until: u64) {
+    let refused = scene.ledger.find_sample(source, SeriesId(7), Some(UnixMillis(1000 * second)));
+    for second in scene.now.0 / 1000 + 1..=until {
+        while let Some(batch) = scene.poll_at(second) {
+            let is_refused = scene.ledger.samples_of(&batch).next() == refused;
+            scene.answer(batch, if is_refused { FAILED } else { Answer::Stored });
+        }
     }
 }
 
@@ -254,4 +266,46 @@ fn an_exporters_old_timestamps_do_not_hold_back_the_low_mark() {
         scene.drain_at(0);
     }
     assert!(scene.ledger.low_mark() > Some(UnixMillis(3_600_000)));
+}
+
+#[test]
+fn a_new_leader_sends_the_promoted_sources_sample_in_doubt_past_a_standbys_refused_one() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.set_role(LedgerRole::Follows, scene.now);
+    for (source, second) in [(B, 52), (A, 64)] {
+        let request = scene.ledger.on_sent_elsewhere(source, &[sample(7, second)], scene.now);
+        scene.ledger.on_acknowledged_elsewhere(request);
+    }
+    scene.ledger.set_role(LedgerRole::Leads, scene.now);
+    run_refusing(&mut scene, (B, 52), 56);
+    assert_eq!((scene.counts(A).stored, scene.counts(B).refused), (4, 1));
+}
+
+#[test]
+fn an_acknowledged_sample_is_still_handed_over_after_its_source_has_repeated_it() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.on_inherited(A, &[sample(7, 48)], scene.now);
+    scene.refuse(None, FAILED, 40);
+    scene.push(A, 48).into_iter().for_each(|batch| scene.answer(batch, FAILED));
+    assert_eq!(scene.ledger.unsettled(|_, custody| custody == Custody::Ledger).len(), 1);
+}
+
+#[test]
+fn a_sample_that_the_last_leader_may_have_acknowledged_outlasts_an_outage() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.on_sent_elsewhere(A, &[sample(7, 48)], scene.now);
+    scene.refuse(None, FAILED, 60);
+    let batch = scene.push(A, 64);
+    scene.refuse(batch, FAILED, 70);
+    scene.drain_at(80);
+    assert_eq!(scene.counts(A).stored, 5);
+}
+
+#[test]
+fn a_sample_that_the_last_leader_may_have_acknowledged_is_left_if_the_storage_takes_others() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.ledger.on_sent_elsewhere(A, &[sample(7, 48)], scene.now);
+    assert!(scene.push(A, 64).is_none());
+    run_refusing(&mut scene, (A, 48), 84);
+    assert!(scene.counts(A).stored == 4 && scene.ledger.holds_nothing());
 }

@@ -11,8 +11,8 @@ use crate::base::time::Millis;
 use crate::ledger::state::intervals::Interval;
 
 /// An absence is no longer being filled after this long without a fill. With a sender's backoff of
-/// 5 s on top, that is the 20 s for which a disturbance may delay the promoted source.
-const FILL_PAUSE_MAX: Millis = Millis(15_000);
+/// 5 s before and after it, that is the 20 s for which a disturbance may delay the promoted source.
+const FILL_PAUSE_MAX: Millis = Millis(10_000);
 
 /// A source's latest absence. Its times are on the [clock that an outage stops](super::outage).
 #[derive(Clone, Copy, Debug)]

@@ -84,9 +84,11 @@ const _: () = assert!(size_of::<HeldSample>() == 32);
 /// Who must see to it that a request is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Custody {
-    /// The source waits for the endpoints' response, or got a 5xx or a 429. A request that another
-    /// process has sent, and has not held, counts too.
+    /// The source waits for the endpoints' response, or got a 5xx or a 429.
     Sender,
+    /// Another process has sent the request, and may have acknowledged it. It is retried through an
+    /// outage, but left to its sender once the endpoints take others.
+    Unknown,
     /// The source has got a 2xx.
     Ledger,
 }
@@ -120,7 +122,7 @@ pub struct HeldRequest {
     pub is_inherited: bool,
     /// The proxy generated this request: its stale markers end series that no source will end.
     pub is_own: bool,
-    /// Some samples could not be sent immediately.
+    /// Some samples could not be sent immediately, or are held with an earlier attempt.
     pub has_waited: bool,
     /// The source's response waits until the samples are sent. See [`pacing`](super::pacing).
     pub is_paced: bool,
@@ -142,7 +144,11 @@ pub struct HeldRequest {
 impl HeldRequest {
     /// Returns whether the request has failed without having been acknowledged.
     pub fn is_senders_business(&self) -> bool {
-        self.custody == Custody::Sender && self.retry.has_failed()
+        match self.custody {
+            Custody::Sender => self.retry.has_failed(),
+            Custody::Unknown => self.retry.is_singled_out,
+            Custody::Ledger => false,
+        }
     }
 
     /// Records that a sample waits until `due`, or until the awaited source passes the watermark.
@@ -162,6 +168,8 @@ impl HeldRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cursor {
     Newer,
+    /// No insertion point, and of no source: no sample before this one awaits a retry.
+    Refused,
     Older,
 }
 
@@ -320,6 +328,25 @@ impl HeldRequests {
             self.cursors.insert(key, last);
         }
         Some(last)
+    }
+
+    /// Returns the first sample from `first` on that awaits a retry.
+    pub fn first_refused(&self, first: Link) -> Option<Link> {
+        let HeldSample { series, time, .. } = self[first.some()?];
+        let cursor = self.cursors.get(&(series, Slot(0), Cursor::Refused)).copied();
+        let from = cursor.filter(|it| self[*it].time > time).unwrap_or(first);
+        self.chain(from).find(|it| self[*it].state.is_refused())
+    }
+
+    /// Marks a sample of the chain from `first` as awaiting a retry. `is_alone`: no other one does.
+    pub fn set_refused(&mut self, (first, link): (Link, Link), cause: RetryCause, is_alone: bool) {
+        let key = (self[link].series, Slot(0), Cursor::Refused);
+        self[link].state = State::Refused(cause);
+        if is_alone && !self.chain(first).take(SHORT_CHAIN_MAX).any(|it| it == link) {
+            self.cursors.insert(key, link);
+        } else if self.cursors.get(&key).is_some_and(|it| self[*it].time >= self[link].time) {
+            self.cursors.remove(&key);
+        }
     }
 
     /// Returns the sample of the chain from `first` that has this time, source and kind.

@@ -35,8 +35,6 @@ use world::World;
 const SEEDS: u64 = 1_000;
 /// At least one of these seeds must find each mutation.
 const SEEDS_OF_MUTATION: u64 = 400;
-/// Seeds of a scene that few of the others come upon.
-const SEEDS_OF_SCENE: u64 = 200;
 
 const CLUSTER: Seeds = Seeds { prefix: "CLUSTER", module: "cluster" };
 
@@ -53,15 +51,13 @@ fn the_promoted_source_flows_whatever_fails() {
 #[test]
 fn the_promoted_source_flows_past_refused_samples_slow_standbys_and_rulers() {
     let run = |seed| World::new(Plan::with_hindrances(seed)).run();
-    CLUSTER.assert_world("cluster, hindrances", SEEDS_OF_MUTATION, run);
+    CLUSTER.assert_world("cluster, hindrances", SEEDS, run);
 }
 
 #[test]
 fn planned_stops_and_sources_that_reach_one_mirror_cost_next_to_nothing() {
     let run = |seed, mutation| World::new(Plan::without_failed_nodes(seed, mutation)).run();
-    CLUSTER.assert_world("cluster, planned stops", SEEDS_OF_MUTATION, |seed| {
-        run(seed, Mutation::None)
-    });
+    CLUSTER.assert_world("cluster, planned stops", SEEDS, |seed| run(seed, Mutation::None));
     if CLUSTER.is_default() {
         CLUSTER.assert_all_noticed(
             SEEDS_OF_MUTATION,
@@ -74,16 +70,51 @@ fn planned_stops_and_sources_that_reach_one_mirror_cost_next_to_nothing() {
 #[test]
 fn the_promoted_source_flows_after_two_deaths_in_one_outage() {
     let run = |seed| World::new(Plan::with_two_deaths_in_an_outage(seed)).run();
-    CLUSTER.assert_world("cluster, two deaths", SEEDS_OF_SCENE, run);
+    CLUSTER.assert_world("cluster, two deaths", SEEDS, run);
 }
 
 #[test]
 fn the_hold_dir_outlasts_the_death_of_all_nodes_in_an_outage() {
     let run = |seed, mutation| World::new(Plan::with_all_killed_in_an_outage(seed, mutation)).run();
-    CLUSTER.assert_world("cluster, all killed", SEEDS_OF_SCENE, |seed| run(seed, Mutation::None));
+    CLUSTER.assert_world("cluster, all killed", SEEDS, |seed| run(seed, Mutation::None));
     if CLUSTER.is_default() {
         let mutations = (Mutation::None, &[Mutation::IgnoreJournal][..]);
-        CLUSTER.assert_all_noticed(SEEDS_OF_SCENE / 10, mutations, run);
+        CLUSTER.assert_all_noticed(SEEDS_OF_MUTATION / 20, mutations, run);
+    }
+}
+
+#[test]
+fn seeds_that_have_stalled_the_promoted_source_or_lost_a_sample_of_it_do_so_no_more() {
+    let plans = [
+        // A mirror transfers a sample that its source then repeats at the leader.
+        Plan::of(7_000_169, Mutation::None),
+        Plan::without_failed_nodes(7_000_552, Mutation::None),
+        // A mirror transfers later samples while the source still retries an earlier one.
+        Plan::of(7_014_404, Mutation::None),
+        // Only an earlier process of the next leader has acknowledged a sample.
+        Plan::without_failed_nodes(7_018_429, Mutation::None),
+        // The same, and only mirrors that lag get the sample afterwards.
+        Plan::with_hindrances(7_003_345),
+        Plan::with_hindrances(7_017_061),
+        Plan::of(7_009_555, Mutation::None),
+        // A new leader inherits a standby's samples that the storage refuses for ever.
+        Plan::with_hindrances(7_001_179),
+        Plan::with_hindrances(7_002_939),
+        // A new leader stores later samples before a follower has transferred its own.
+        Plan::with_hindrances(7_001_007),
+        // A transfer arrives before the new leader's first tick.
+        Plan::with_hindrances(7_006_797),
+        // The next leader has only the record that a held sample was sent.
+        Plan::with_two_deaths_in_an_outage(7_001_947),
+        // The interval is 1 s, and not known yet.
+        Plan::with_two_deaths_in_an_outage(7_005_637),
+        // Two replicas have a seat each for a while, and the interval is not known yet.
+        Plan::with_two_deaths_in_an_outage(7_015_835),
+        // A refused sample lies at the end of a long list.
+        Plan::with_two_deaths_in_an_outage(7_000_658),
+    ];
+    for (place, plan) in plans.into_iter().enumerate() {
+        assert_eq!(World::new(plan).run().err(), None, "{place}");
     }
 }
 

@@ -147,7 +147,8 @@ impl World {
     /// once that source is mended.
     fn on_poison(&mut self, at: At, point: Point) {
         let (record, now) = (&mut self.records[Group::Main as usize], self.now);
-        if !record.is_promoted(point.replica()) || !record.acknowledged.contains(&point) {
+        let is_ours = record.acknowledged.contains(&point) || record.held.contains(&point);
+        if !record.is_promoted(point.replica()) || !is_ours {
             return;
         }
         push_period(&mut record.stuck[point.replica()], now.saturating_sub(GRACE)..now);

@@ -57,6 +57,8 @@ pub enum Out {
     /// The request leaves, after so many milliseconds.
     Job(Group, u64, u64),
     Learned(Group, News),
+    /// The process has taken it upon itself to deliver these samples.
+    Held(Group, Vec<Point>),
     Copies(CopyId, Vec<u8>),
     Copied(At, CopyId, Result<(), ()>),
     Answer(Who, u16),
@@ -169,7 +171,10 @@ impl Node {
             Mutation::ClaimUnsettled => Millis(0),
             _ => SETTLE_MAX,
         };
-        let me = Identity { address: address(place), generation: 1_700_000_000_000 + born };
+        let me = Identity {
+            address: address(place),
+            generation: born.saturating_add_signed(plan.skews[place]),
+        };
         let setting = MemberSettings { me, listen: listen(place), leases, settle_max, seed };
         let peers: Vec<SocketAddr> = (0..plan.nodes).map(address).collect();
         Node {

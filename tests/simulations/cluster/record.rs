@@ -38,6 +38,9 @@ pub struct Term {
 #[derive(Debug, Default)]
 pub struct Record {
     pub acknowledged: BTreeSet<Point>,
+    /// The samples of requests that a process has held and not refused, even if their sender has died
+    /// before the answer.
+    pub held: BTreeSet<Point>,
     /// The samples that the storages of the twins have.
     pub twins: BTreeSet<Point>,
     /// The last time at which a leader took each sample from its source.

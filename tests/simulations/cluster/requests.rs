@@ -242,9 +242,11 @@ impl Node {
         let Some(received) = self.requests.received.get(&id).cloned() else { return };
         let Received { source, core, push, .. } = &received;
         let seat = self.seat_of(&received.group, source);
-        let awaits_copy = received.is_unrecorded
-            && status < 500
-            && self.record_held(id, *core, (&seat, source), push);
+        let is_held = received.is_unrecorded && status < 500;
+        if is_held {
+            self.outs.push(Out::Held(received.sender.group, read(push.protocol(), push.body())));
+        }
+        let awaits_copy = is_held && self.record_held(id, *core, (&seat, source), push);
         let paced = received
             .paced
             .filter(|_| status < 500)

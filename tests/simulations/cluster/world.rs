@@ -198,11 +198,11 @@ impl World {
 
     fn judge(&self, group: Group) -> Result<Tally, String> {
         let record @ Record { steps, traffic, .. } = &self.records[group as usize];
+        law::check(&self.plan, &self.disturbances, (group, record), self.now)?;
         let steps = steps + self.nodes().map(|node| node.steps(group)).sum::<u64>();
         if steps > STEPS_PER_SAMPLE_MAX * traffic {
             return Err(format!("{steps} steps for {traffic} samples"));
         }
-        law::check(&self.plan, &self.disturbances, (group, record), self.now)?;
         verdict::tally(&self.plan, record)
     }
 
@@ -408,6 +408,7 @@ impl World {
                 }
                 self.records[group as usize].on_learned(at, news, self.now);
             }
+            Out::Held(group, points) => self.records[group as usize].held.extend(points),
             Out::Copies(id, bytes) => self.copy(at, id, bytes),
             Out::Copied(to, id, result) => self.answer_copy(at, to, id, result),
             Out::Answer(who, status) => {

@@ -7,7 +7,7 @@ use crate::ledger::plan::{Fault, Plan, Target};
 use crate::ledger::record::Record;
 
 /// Visits to samples, for each sample that a sender has pushed or the proxy has sent.
-const STEPS_PER_SAMPLE_MAX: u64 = 60;
+const STEPS_PER_SAMPLE_MAX: u64 = 40;
 
 pub fn check(plan: &Plan, record: &Record) -> Result<(), String> {
     let Record { steps, traffic, .. } = *record;
@@ -25,7 +25,10 @@ pub fn check(plan: &Plan, record: &Record) -> Result<(), String> {
             let mut first_taken = BTreeMap::new();
             for (sample, way) in series.taken.iter().filter(|it| outage.contains(&it.1.taken)) {
                 let end = *first_taken.entry(sample.replica).or_insert(way.taken) + in_time;
-                if way.is_acknowledged && way.taken.min(way.request_from as u64) >= end {
+                if way.is_acknowledged
+                    && way.is_held
+                    && way.taken.min(way.request_from as u64) >= end
+                {
                     late.insert((sample.replica, way.taken));
                 }
             }
@@ -40,7 +43,8 @@ pub fn check(plan: &Plan, record: &Record) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the longest part of each outage in which the storage has answered only 5xx.
+/// Returns the longest part of each outage in which the storage has answered only 5xx, and no
+/// operator has made room.
 fn outages(plan: &Plan, record: &Record) -> impl Iterator<Item = Range<u64>> {
     let outages = plan
         .faults
@@ -49,7 +53,8 @@ fn outages(plan: &Plan, record: &Record) -> impl Iterator<Item = Range<u64>> {
     // An earlier fault in the list may give another answer for a while.
     outages.filter_map(|(outage, _)| {
         let ways = record.series.iter().flat_map(|it| it.taken.values());
-        let answers = ways.filter_map(|it| it.decided).filter(|at| outage.contains(at));
+        let answers = ways.filter_map(|it| it.decided).chain(record.skips.iter().copied());
+        let answers = answers.filter(|at| outage.contains(at));
         let mut bounds = Vec::from_iter(answers.chain([outage.start, outage.end]));
         bounds.sort_unstable();
         bounds.windows(2).map(|it| it[0]..it[1]).max_by_key(|it| it.end - it.start)

@@ -113,6 +113,29 @@ fn seeds_that_have_stalled_the_promoted_source_stall_it_no_more() {
 }
 
 #[test]
+fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_more() {
+    let plans = [
+        // A probe gets a 429, and the storage keeps it.
+        Plan::with_hindrances(7_017_296),
+        Plan::with_changing_series(7_014_369),
+        // A backlog of an exporter whose clock is ahead.
+        Plan::with_hindrances(8_005_543),
+        // A marker follows values that the storage has kept in spite of a 429.
+        Plan::with_own_counters_and_any_fault(8_007_916),
+        // A retry, whose later samples are still held with its first attempt.
+        Plan::of(8_003_202),
+        // The standby is ahead, and has a longer interval already.
+        Plan::of(8_021_291),
+        // Requests arrive in an outage just while a retry is in flight.
+        Plan::of(7_006_649),
+        Plan::of(8_004_594),
+    ];
+    for (place, plan) in plans.iter().enumerate() {
+        assert_eq!(run(plan, Mutation::None, NO_CHECK).err(), None, "{place}");
+    }
+}
+
+#[test]
 fn forgetting_a_request_may_settle_another_that_is_being_forgotten() {
     assert_eq!(run(&Plan::of(23_217), Mutation::None, NO_CHECK).err(), None);
 }

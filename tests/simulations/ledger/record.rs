@@ -26,6 +26,8 @@ pub struct Way {
     /// The first time at which the storage had it, or gave an answer that ends it without a proxy too.
     pub delivered: Option<u64>,
     pub is_acknowledged: bool,
+    /// Its request had samples that had to wait.
+    pub is_held: bool,
     pub denied: Option<u64>,
     /// The time of the storage's last answer, unless that was a 5xx.
     pub decided: Option<u64>,
@@ -129,7 +131,13 @@ impl Record {
     }
 
     /// `goes` of the request's samples go on at once.
-    pub fn on_taken(&mut self, replica: usize, points: &[Point], goes: usize, now: u64) {
+    pub fn on_taken(
+        &mut self,
+        replica: usize,
+        points: &[Point],
+        (goes, is_held): (usize, bool),
+        now: u64,
+    ) {
         let request_from = points.iter().map(|it| it.time).min().unwrap_or_default();
         for point in points {
             let way = Way {
@@ -144,6 +152,7 @@ impl Record {
                 sent: None,
                 delivered: None,
                 is_acknowledged: false,
+                is_held,
                 denied: None,
                 is_in_doubt: false,
                 is_made: false,
@@ -163,7 +172,7 @@ impl Record {
         let is_new =
             |it: &&Point| !self.series[it.series].taken.contains_key(&sample_of(replica, it));
         let new = Vec::from_iter(markers.iter().filter(is_new).copied());
-        self.on_taken(replica, &new, new.len(), now);
+        self.on_taken(replica, &new, (new.len(), false), now);
         new.iter().for_each(|marker| self.way_of(replica, marker).is_made = true);
     }
 

@@ -416,11 +416,11 @@ impl<'p> World<'p> {
         (replica, tried): (usize, Option<Try>),
         points: Vec<Point>,
     ) {
-        let Admission::Taken { request, batch, is_paced, .. } = admission else {
+        let Admission::Taken { request, batch, is_held, is_paced } = admission else {
             return tried.into_iter().for_each(|tried| self.answer(tried, 503));
         };
         let goes = batch.as_ref().map_or(0, |it| it.places.len());
-        self.record.on_taken(replica, &points, goes, self.now);
+        self.record.on_taken(replica, &points, (goes, is_held), self.now);
         self.body_bytes += points.len() * SAMPLE_BYTES;
         self.bodies.insert(request, (replica, points));
         let paced = tried.filter(|_| is_paced);
