@@ -456,8 +456,10 @@ impl GroupLedger {
     fn is_overtaken(&self, link: Link) -> bool {
         let (request, sample) = (&self.held[link.request], &self.held[link]);
         let newest = self.table[sample.series].stored().newest;
+        let is_behind_own =
+            sample.is_backfill && newest.is_some_and(|it| it.source() == request.source);
         !self.is_promoted_own(link.request)
-            && !(sample.is_backfill && newest.is_some_and(|it| it.source() == request.source))
+            && !is_behind_own
             && (request.retry.is_singled_out || self.settings.out_of_order == OutOfOrder::Refused)
     }
 

@@ -358,7 +358,8 @@ impl GroupLedger {
         match answer {
             Answer::Stored | Answer::Rejected | Answer::Denied => {
                 // The source will not send the samples that are still held again.
-                request.custody = Custody::Ledger;
+                request.custody =
+                    if answer == Answer::Denied { Custody::Unknown } else { Custody::Ledger };
                 source.backlog.advanced_at = self.outage.clock(now);
                 if answer != Answer::Denied {
                     source.retries.on_decided(fingerprint);

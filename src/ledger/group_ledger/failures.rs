@@ -3,7 +3,7 @@
 //! | the samples are | and are |
 //! |---|---|
 //! | not acknowledged: their sender got that response | left to the sender. They keep their rounds until it retries, and are forgotten when it moves on or is lost |
-//! | inherited as sent, and perhaps acknowledged | retried through an outage. Once the endpoints take others, they count as not acknowledged |
+//! | inherited as sent, or the held rest of a request that got a 429 or a 401 | retried through an outage. Once the endpoints take others, they count as not acknowledged |
 //! | a standby's | retried. Once the endpoints have taken other requests meanwhile, the promoted source's samples overtake them. If those are stored, the standby's are given up |
 //! | the promoted source's, acknowledged | retried for good, as it would retry them itself. They block their own series, until an operator skips them |
 //!
@@ -141,7 +141,7 @@ impl GroupLedger {
         self.wake_series(series, now);
         // The rest of a dropped request was not part of what got the 429.
         if self.held[request].samples.iter().all(|it| it.state != State::InFlight) {
-            self.held[request].custody = Custody::Ledger;
+            self.held[request].custody = Custody::Unknown;
         }
         self.held.unpin(request);
     }

@@ -3,6 +3,7 @@
 //! The rule decides about a series as if time were free. This file overrules it, so the promoted
 //! source's delay is bounded whatever the rule waits for.
 
+use super::intake::own_interval;
 use super::{GroupLedger, Room};
 use crate::base::time::Millis;
 use crate::ledger::reports::flow::Hindrance;
@@ -36,7 +37,13 @@ impl GroupLedger {
         promoted.min_by_key(|it| self.sources[it.source()].rank).map(|it| (it.source(), it.time()))
     }
 
-    /// Returns whether a promoted source counts on this request, so that no other overtakes it.
+    /// Returns whether a sample is of this promoted source, and may not be overtaken by its later ones.
+    fn keeps_its_turn(&self, link: Link, promoted: Slot) -> bool {
+        self.held[link.request].source == promoted
+            && (self.is_promoted_own(link.request) || self.held[link].state == State::Waiting)
+    }
+
+    /// Returns whether a promoted source counts on the retries of this request.
     pub(super) fn is_promoted_own(&self, request: RequestIndex) -> bool {
         let HeldRequest { source, custody, .. } = self.held[request];
         self.sources.is_promoted(source) && custody != Custody::Unknown
@@ -50,9 +57,8 @@ impl GroupLedger {
             return None;
         }
         let (promoted, _) = self.promoted_in_chain(index, first)?;
-        let (refused, is_own) = (self.first_refused(index, first), |it: Link| {
-            self.held[it.request].source == promoted && self.is_promoted_own(it.request)
-        });
+        let refused = self.first_refused(index, first);
+        let is_own = |it| self.keeps_its_turn(it, promoted);
         let is_in_the_way = refused
             .is_some_and(|it| self.held[it.request].retry.is_refused_alone_for(FAILING_TOLERATED));
         let is_before_gap = |it: Link| {
@@ -76,8 +82,7 @@ impl GroupLedger {
             Some(_) if stored.is_past(sample) => true,
             // The storage may have a later value, of a request that failed and was forgotten.
             Some(newest) if sample.is_marker() && newest.is_marker() => {
-                !self.held[link].follows_value
-                    || sample.time() - newest.time() <= self.safe_interval(link).gap
+                sample.time() - newest.time() <= self.safe_interval(link).half()
             }
             Some(newest) if newest.source() == sample.source() => false,
             Some(_) => stored.value_time >= Some(sample.time() - self.safe_interval(link).half()),
@@ -88,15 +93,20 @@ impl GroupLedger {
             && !is_needless()
     }
 
-    /// Returns an interval that is not too long. A young series' first distance may span a gap, and
-    /// the promoted source's samples would then look like second ones in a round.
+    /// Returns an interval that is not too long: a longer one would make the promoted source's samples
+    /// look like second ones in a round. Any distance may span a gap, so it is the shortest of all
+    /// that are known.
     pub(super) fn safe_interval(&self, link: Link) -> Interval {
-        let HeldSample { series, scope, .. } = self.held[link];
+        let HeldSample { series, scope, time, .. } = self.held[link];
         let entry = &self.table[series];
         let estimate = self.rule(series, entry.stored()).packed_interval(link);
-        let is_certain = !self.targets.may_interval_be_too_long(scope, entry.estimator);
-        let safe =
-            if is_certain { estimate } else { estimate.min(PackedInterval::of(SHORT_INTERVAL_MS)) };
+        let cap = match self.targets.may_interval_be_too_long(scope, entry.estimator) {
+            true => PackedInterval::of(SHORT_INTERVAL_MS),
+            false => self.targets.interval(scope),
+        };
+        let newest = entry.newest_of(self.held[link.request].source).filter(|it| it.time() > time);
+        let own = newest.and_then(|it| own_interval(&self.sources, [self.held.stamp(link), it]));
+        let safe = estimate.min(cap).min(own.unwrap_or_default());
         safe.unpack().expect("a certain interval is known")
     }
 
@@ -183,9 +193,7 @@ impl GroupLedger {
         let own_first = |index: SeriesIndex| {
             let first = self.table[index].held.some()?;
             let (promoted, _) = self.promoted_in_chain(index, first)?;
-            let own = self.held.chain(first).find(|it| {
-                self.held[it.request].source == promoted && self.is_promoted_own(it.request)
-            })?;
+            let own = self.held.chain(first).find(|it| self.keeps_its_turn(*it, promoted))?;
             let is_behind = self.held[own].state == State::Waiting
                 || self.first_refused(index, first).is_some_and(|it| it != own);
             is_behind.then_some((index, own.request))

@@ -86,8 +86,9 @@ const _: () = assert!(size_of::<HeldSample>() == 32);
 pub enum Custody {
     /// The source waits for the endpoints' response, or got a 5xx or a 429.
     Sender,
-    /// Another process has sent the request, and may have acknowledged it. It is retried through an
-    /// outage, but left to its sender once the endpoints take others.
+    /// The source may not repeat the request, and is not known to have got a 2xx: it has dropped the
+    /// request after a 429 or a 401, or another process has sent it. It is retried through an outage,
+    /// but left to its sender once the endpoints take others.
     Unknown,
     /// The source has got a 2xx.
     Ledger,

@@ -181,6 +181,9 @@ impl<'p> World<'p> {
         let (is_poison, status) =
             (matches!(reply.fault, Some(Fault::Poisoned(..))), reply.status());
         let whole = &self.bodies[&request].1;
+        if tried.is_some() && status == 204 {
+            self.record.on_acknowledged(replica, whole);
+        }
         if reply.answer == Answer::Stored {
             self.record.on_taken_by_storage(replica, &points, &self.ranked);
         } else if tried.is_some() && status == 429 {
@@ -421,6 +424,10 @@ impl<'p> World<'p> {
         };
         let goes = batch.as_ref().map_or(0, |it| it.places.len());
         self.record.on_taken(replica, &points, (goes, is_held), self.now);
+        // The proxy is bound from now on, even if the sender dies before a paced response.
+        if batch.is_none() && tried.is_some() {
+            self.record.on_acknowledged(replica, &points);
+        }
         self.body_bytes += points.len() * SAMPLE_BYTES;
         self.bodies.insert(request, (replica, points));
         let paced = tried.filter(|_| is_paced);
@@ -438,10 +445,6 @@ impl<'p> World<'p> {
         self.elects_at = 0;
         if !is_cut {
             self.heard[tried.replica] = Some(self.now);
-        }
-        if status == 204 {
-            self.record
-                .on_acknowledged(tried.replica, self.replicas[tried.replica].proxied.points(tried));
         }
         self.replicas[tried.replica].proxied.on_status(
             tried,
