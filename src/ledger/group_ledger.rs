@@ -31,6 +31,7 @@ use crate::ledger::rule::{LedgerRole, Rule, TrackedSince};
 use crate::ledger::state::counters::Counters;
 use crate::ledger::state::gaps::Gaps;
 use crate::ledger::state::held::{HeldRequests, HeldSample, RequestId, State};
+use crate::ledger::state::intervals::PackedInterval;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::outage::Outage;
 use crate::ledger::state::overlap::OverlapCount;
@@ -813,6 +814,17 @@ impl GroupLedger {
     pub fn bytes(&self) -> usize {
         self.table_bytes() + self.held.bytes()
     }
+}
+
+/// Returns the interval that two successive values of the promoted source show. The series' estimate
+/// may come from a standby that is ahead, and a longer one would make the second value look covered.
+fn own_interval(sources: &Sources, [previous, sample]: [Stamp; 2]) -> Option<PackedInterval> {
+    let distance = sample.time() - previous.time();
+    let is_shown = distance > 0 && !previous.is_marker() && !sample.is_marker();
+    let is_wanted = is_shown
+        && sources.is_promoted(sample.source())
+        && sources.preferred_source(sample.source(), sample.time()) == sample.source();
+    is_wanted.then(|| PackedInterval::of(distance)).filter(|it| it.is_whole())
 }
 
 /// Returns a sample's timestamp, clamped to the 48 bits that the ledger stores.

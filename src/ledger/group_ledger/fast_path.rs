@@ -8,8 +8,7 @@
 //! simulation and a fuzz target check that a ledger
 //! [without the fast path](super::LedgerSettings::uses_fast_path) behaves identically.
 
-use super::intake::own_interval;
-use super::{CLOCK_AHEAD_TOLERANCE_MS, GroupLedger};
+use super::{CLOCK_AHEAD_TOLERANCE_MS, GroupLedger, own_interval};
 use crate::base::time::Millis;
 use crate::ledger::rule::{FastPath, LedgerRole, Next};
 use crate::ledger::state::held::{HeldSample, State};

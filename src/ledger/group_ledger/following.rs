@@ -23,8 +23,32 @@ impl GroupLedger {
         samples: &[Sample],
         now: Millis,
     ) -> RequestId {
+        self.on_sent(source, samples, Custody::Unknown, now)
+    }
+
+    /// Like [`GroupLedger::on_sent_elsewhere`], for this node's own journal. That also has each request
+    /// that was held, so any other was never acknowledged.
+    pub fn on_sent_before_restart(
+        &mut self,
+        source: SourceId,
+        samples: &[Sample],
+        now: Millis,
+    ) -> RequestId {
+        self.on_sent(source, samples, Custody::Sender, now)
+    }
+
+    fn on_sent(
+        &mut self,
+        source: SourceId,
+        samples: &[Sample],
+        unless_held: Custody,
+        now: Millis,
+    ) -> RequestId {
         let (request, _, mut series) =
             self.link_request(self.slot(source), samples, (None, ArrivalRoute::Sent), now);
+        if self.held[request].custody != Custody::Ledger {
+            self.held[request].custody = unless_held;
+        }
         // A leader would resend all samples in doubt, so first drop those that it has covered.
         if self.role == LedgerRole::Leads {
             series.drain(..).for_each(|series| self.drop_covered(series, now));

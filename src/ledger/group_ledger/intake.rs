@@ -4,7 +4,8 @@ use super::admission::Obstacles;
 use super::dispatch::Trigger;
 use super::fast_path::ScrapeCache;
 use super::{
-    Admission, Batch, CLOCK_AHEAD_TOLERANCE_MS, GroupLedger, Orphan, Push, Room, minute_of, time_of,
+    Admission, Batch, CLOCK_AHEAD_TOLERANCE_MS, GroupLedger, Orphan, Push, Room, minute_of,
+    own_interval, time_of,
 };
 use crate::base::limits::SENDER_LAG_MAX;
 use crate::base::time::Millis;
@@ -19,7 +20,7 @@ use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::progress::Tail;
 use crate::ledger::state::retries::{Fingerprint, Retry};
 use crate::ledger::state::series::Stamp;
-use crate::ledger::state::sources::{Slot, Sources, required_watermark};
+use crate::ledger::state::sources::{Slot, required_watermark};
 use crate::ledger::state::table::{EntryPredictor, PREFETCHED_MAX};
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
@@ -612,20 +613,6 @@ impl GroupLedger {
         }
         self.sources[own].overlap = Some(overlap);
     }
-}
-
-/// Returns the interval that two successive values of the promoted source show. The series' estimate
-/// may come from a standby that is ahead, and a longer one would make the second value look covered.
-pub(super) fn own_interval(
-    sources: &Sources,
-    [previous, sample]: [Stamp; 2],
-) -> Option<PackedInterval> {
-    let distance = sample.time() - previous.time();
-    let is_shown = distance > 0 && !previous.is_marker() && !sample.is_marker();
-    let is_wanted = is_shown
-        && sources.is_promoted(sample.source())
-        && sources.preferred_source(sample.source(), sample.time()) == sample.source();
-    is_wanted.then(|| PackedInterval::of(distance)).filter(|it| it.is_whole())
 }
 
 /// Returns the step between the samples of a request that are used to count shared series.

@@ -3,8 +3,7 @@
 //! The rule decides about a series as if time were free. This file overrules it, so the promoted
 //! source's delay is bounded whatever the rule waits for.
 
-use super::intake::own_interval;
-use super::{GroupLedger, Room};
+use super::{GroupLedger, Room, own_interval};
 use crate::base::time::Millis;
 use crate::ledger::reports::flow::Hindrance;
 use crate::ledger::rule::{LedgerRole, Next};

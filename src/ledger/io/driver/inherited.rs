@@ -102,7 +102,12 @@ impl LedgerDriver {
     fn on_sent(&mut self, body: HeldBody, mut reading: Reading, at: Moment) {
         let HeldBody { source, request, .. } = &body.clone();
         self.correct_clock(source, &mut reading.samples);
-        let id = self.ledger.on_sent_elsewhere(source.id, &reading.samples, at.now);
+        let id = match body.also_at {
+            OtherHolder::Node(_) => {
+                self.ledger.on_sent_elsewhere(source.id, &reading.samples, at.now)
+            }
+            _ => self.ledger.on_sent_before_restart(source.id, &reading.samples, at.now),
+        };
         let sample_count_if_plain = Some(reading.samples.len());
         self.keep(id, HeldBody { sample_count_if_plain, ..body });
         self.watch_labels(source.id, &reading, at.now);
