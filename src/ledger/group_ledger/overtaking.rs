@@ -3,7 +3,7 @@
 //! The rule decides about a series as if time were free. This file overrules it, so the promoted
 //! source's delay is bounded whatever the rule waits for.
 
-use super::{GroupLedger, Room, own_interval};
+use super::{GroupLedger, Room};
 use crate::base::time::Millis;
 use crate::ledger::reports::flow::Hindrance;
 use crate::ledger::rule::{LedgerRole, Next};
@@ -81,7 +81,8 @@ impl GroupLedger {
             Some(_) if stored.is_past(sample) => true,
             // The storage may have a later value, of a request that failed and was forgotten.
             Some(newest) if sample.is_marker() && newest.is_marker() => {
-                sample.time() - newest.time() <= self.safe_interval(link).half()
+                !self.held[link].follows_value
+                    || sample.time() - newest.time() <= self.safe_interval(link).gap
             }
             Some(newest) if newest.source() == sample.source() => false,
             Some(_) => stored.value_time >= Some(sample.time() - self.safe_interval(link).half()),
@@ -92,20 +93,15 @@ impl GroupLedger {
             && !is_needless()
     }
 
-    /// Returns an interval that is not too long: a longer one would make the promoted source's samples
-    /// look like second ones in a round. Any distance may span a gap, so it is the shortest of all
-    /// that are known.
+    /// Returns an interval that is not too long. A young series' first distance may span a gap, and
+    /// the promoted source's samples would then look like second ones in a round.
     pub(super) fn safe_interval(&self, link: Link) -> Interval {
-        let HeldSample { series, scope, time, .. } = self.held[link];
+        let HeldSample { series, scope, .. } = self.held[link];
         let entry = &self.table[series];
         let estimate = self.rule(series, entry.stored()).packed_interval(link);
-        let cap = match self.targets.may_interval_be_too_long(scope, entry.estimator) {
-            true => PackedInterval::of(SHORT_INTERVAL_MS),
-            false => self.targets.interval(scope),
-        };
-        let newest = entry.newest_of(self.held[link.request].source).filter(|it| it.time() > time);
-        let own = newest.and_then(|it| own_interval(&self.sources, [self.held.stamp(link), it]));
-        let safe = estimate.min(cap).min(own.unwrap_or_default());
+        let is_certain = !self.targets.may_interval_be_too_long(scope, entry.estimator);
+        let safe =
+            if is_certain { estimate } else { estimate.min(PackedInterval::of(SHORT_INTERVAL_MS)) };
         safe.unpack().expect("a certain interval is known")
     }
 

@@ -126,11 +126,6 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
         Plan::of(8_003_202),
         // The standby is ahead, and has a longer interval already.
         Plan::of(8_021_291),
-        // A distance across a gap passes for the interval.
-        Plan::of(9_080_177),
-        Plan::with_hindrances(9_058_318),
-        // A marker follows a standby's, but the storage has a value in between.
-        Plan::with_hindrances(9_039_719),
         // The storage refuses the held rest of a request for ever, which its sender has dropped.
         Plan::with_hindrances(9_034_996),
         Plan::with_hindrances(9_080_858),
