@@ -110,6 +110,7 @@ impl Pair {
             hold_window: Millis(60_000),
             gap_wait: Millis(600_000),
             out_of_order: OutOfOrder::Refused,
+            coverage_min: 80,
             uses_fast_path: true,
         };
         let (mut ledger, labels) = (GroupLedger::new(settings), Arc::<LabelTable>::default());

@@ -1,29 +1,25 @@
-# An image with nothing in it but the program and CA certificates, built from the root of the repository:
+# The image: the program, its shared libraries and CA certificates. It has no shell, and no time zone: the log is
+# in UTC.
 #
-#     docker build -f dist/Dockerfile -t highlander:0.1.0 .
+# dist/release builds only the last stage, and gives it a folder in place of the first. Docker builds both, from
+# the root of the repository:
 #
-# The binary is static, so the image has no system that needs updates; mimalloc replaces the slow allocator of
-# musl. The certificates are Debian's at the time of the build. The image has no time zone: the log is in UTC.
+#     docker build -f dist/Dockerfile --build-arg HIGHLANDER_COMMIT=$(git rev-parse --short=8 HEAD) -t highlander .
 FROM rust:1-bookworm AS build
-# The allocator, zstd and parts of TLS are C.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends musl-tools ca-certificates \
+    && apt-get install -y --no-install-recommends ca-certificates jq \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-RUN target=$(uname -m)-unknown-linux-musl \
-    && rustup target add "$target" \
-    && cargo build --release --locked --target "$target" --bin highlander \
-    && mkdir /out \
-    # Function names stay, for the stack of a process that hangs. Lines and variables are removed.
-    && strip --strip-debug -o /out/highlander "target/$target/release/highlander" \
-    # Folder for `state` and queues. A volume mounted there takes over its owner.
-    && install -d -o 65532 -g 65532 -m 0700 /out/state
+ARG HIGHLANDER_COMMIT=unknown
+RUN cargo build --release --locked && dist/image-files target/release/highlander /out
 
 FROM scratch
-COPY --from=build /out/highlander /highlander
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-COPY --from=build --chown=65532:65532 /out/state /var/lib/highlander
+COPY --from=build /out/system /
+COPY --from=build /out/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
+COPY --from=build /out/highlander /out/licenses.txt /
+# /var/lib/highlander, for `state` and queues. A volume mounted there takes over its owner.
+COPY --from=build --chown=65532:65532 /out/state /var/lib
 # A number, because the image has no /etc/passwd; Kubernetes' runAsNonRoot needs one too.
 USER 65532:65532
 # Data, the admin listener, and the datagrams of a cluster.

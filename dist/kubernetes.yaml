@@ -149,8 +149,8 @@ spec:
                 matchLabels: {app.kubernetes.io/name: highlander}
       containers:
         - name: highlander
-          # Built from dist/Dockerfile.
-          image: highlander:0.1.0
+          # The release's image: name the registry that you have copied it to (docs/install.md).
+          image: highlander:1.0.0
           args:
             - --config
             - /etc/highlander/highlander.yml

@@ -10,7 +10,7 @@ mod spelling;
 use argh::{ArgsInfo, FromArgs};
 
 use crate::base::secret::Secret;
-use spelling::{PlainArgs, plain_args, suggested_flag};
+use spelling::{PlainArgs, advice_on_flag, plain_args};
 
 /// Highly available reverse proxy for Prometheus remote_write. Several Prometheus servers that
 /// scrape the same targets push to it; one of them, the promoted source, reaches the storage.
@@ -343,14 +343,18 @@ macro_rules! admin_command {
         }
 
         impl $name {
-            pub fn admin_target(&self) -> AdminTarget<'_> {
-                AdminTarget {
+            /// Fails if a certificate lacks its key, or a key its certificate.
+            pub fn admin_target(&self) -> Result<AdminTarget<'_>, &'static str> {
+                if self.cert_file.is_some() != self.key_file.is_some() {
+                    return Err("--cert-file and --key-file are needed together");
+                }
+                Ok(AdminTarget {
                     admin: &self.admin,
                     user: self.user.as_deref(),
                     password_file: self.password_file.as_deref(),
                     ca_file: self.ca_file.as_deref(),
                     certificate: self.cert_file.as_deref().zip(self.key_file.as_deref()),
-                }
+                })
             }
         }
     };
@@ -361,11 +365,11 @@ admin_command! {
     /// replace it wherever it is promoted (drain), let another node lead the groups (handover), or read
     /// the configuration again (reload). Waits until that is done without losing a sample; exits 0 if it is.
     /// Only skip loses data: it drops the request that holds up a queue, or a group's held samples that
-    /// an endpoint refuses, and prints what they were.
+    /// an endpoint refuses, and prints what they were. acknowledge takes past losses out of the headline.
     /// To look only: status, and explain, which says who sends a series and what of it is stored.
     #[argh(subcommand, name = "ctl")]
     Ctl {
-        /// promote, pin, unpin, drain, handover, reload, skip, status or explain
+        /// promote, pin, unpin, drain, handover, reload, skip, acknowledge, status or explain
         #[argh(positional)]
         pub act: String,
 
@@ -403,7 +407,11 @@ admin_command! {
     /// Print the state of a running node: groups, sources and why they are not promoted, endpoints, the
     /// last losses and hand-overs. Exits 0 if it is ready.
     #[argh(subcommand, name = "status")]
-    Status {}
+    Status {
+        /// print the status as JSON
+        #[argh(switch)]
+        pub json: bool,
+    }
 }
 
 /// Default address of the admin listener.
@@ -558,8 +566,10 @@ fn fault(output: &str, args: &[&str]) -> String {
     if !argument.starts_with("--") && args[..at].iter().any(is_password) {
         return "an argument behind the password is none: a value with a blank needs quotes".into();
     }
-    match suggested_flag(argument.trim_matches('"'), &Cli::get_args_info()) {
-        Some(near) => format!("{}: did you mean {near}?", output.trim_end()),
+    let program = Cli::get_args_info();
+    let command = args[..at].iter().find(|arg| program.commands.iter().any(|it| it.name == **arg));
+    match advice_on_flag(argument.trim_matches('"'), command.copied(), &program) {
+        Some(advice) => format!("{}: {advice}", output.trim_end()),
         None => output.to_owned(),
     }
 }

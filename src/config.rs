@@ -443,6 +443,11 @@ fn endpoints(
     written
 }
 
+/// Ends of the storages' write paths. A `--remote` with one is copied from a `remote_write` entry, and
+/// the sender's path must not be appended.
+const WRITE_PATH_ENDS: [&str; 5] =
+    ["/api/v1/write", "/api/v1/push", "/api/v1/receive", "/api/v1/remote_write", "/api/prom/push"];
+
 /// Parses `--remote` into an endpoint with default settings.
 fn remote(text: Option<&str>, faults: &mut Faults) -> EndpointSetting {
     let text = text.unwrap_or("http://localhost:9090").trim();
@@ -451,8 +456,12 @@ fn remote(text: Option<&str>, faults: &mut Faults) -> EndpointSetting {
     }
     let why = match Url::parse(text) {
         Ok(url) => {
-            let prefix = url.path.trim_end_matches('/').into();
-            return EndpointSetting::at(text, url, EndpointPath::Prefix(prefix));
+            let path = url.path.trim_end_matches('/');
+            let path = match WRITE_PATH_ENDS.iter().any(|end| path.ends_with(end)) {
+                true => EndpointPath::Fixed(path.into()),
+                false => EndpointPath::Prefix(path.into()),
+            };
+            return EndpointSetting::at(text, url, path);
         }
         Err(UrlFault::Credentials) => {
             "holds credentials: use --remote-user and --remote-password-file".to_owned()

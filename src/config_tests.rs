@@ -452,3 +452,22 @@ fn a_cluster_without_a_key_asks_nobody_who_pushes() {
     assert!(faults[0].contains("--web-config needs --cluster-key-file"), "{faults:?}");
     let _ = std::fs::remove_file(&path);
 }
+
+#[test]
+fn a_node_advertises_an_address_of_its_peers_family() {
+    let of = |bind: &str| {
+        let cli = Cli {
+            remote: some("none"),
+            cluster_bind: some(bind),
+            cluster_connect: vec!["[::1]:7000".into()],
+            cluster_insecure: Some(true),
+            ..Cli::default()
+        };
+        Config::from_cli(&cli).map(|it| it.cluster.expect("a cluster").advertise.to_string())
+    };
+    assert!(format!("{:?}", of("0.0.0.0:6746")).contains("all peers are IPv6"));
+    // A machine without IPv6 has no route to this peer.
+    if std::net::UdpSocket::bind("[::1]:0").is_ok() {
+        assert_eq!(of("[::]:6746").ok(), some("[::1]:6746"));
+    }
+}

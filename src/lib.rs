@@ -10,14 +10,14 @@
 //! Where two duties conflict, the lower one yields, and what it loses is counted.
 //!
 //! 1. **The promoted source flows as if it wrote directly.** Each of its samples is sent unless its
-//!    round is stored, and nobody else can hold it up for longer than [`ledger::waits`] allows.
+//!    round is stored, and nobody else can hold it up for longer than [`ledger::rule::waits`] allows.
 //! 2. **A query sees no state that no replica had:** a target shows one replica's scrape.
 //! 3. **What only a standby has is filled in,** if the standby is in time for it.
 //! 4. **No round is stored twice.**
 //!
 //! The simulations compare with senders that write directly. Duty 1 is a law there: a seed that
 //! breaks it fails. Duties 2 to 4 are rates, which are zero with one fault at a time and a standby
-//! that keeps up. `tests/simulations/rates.rs` has their ceilings, and `docs/failover.md` the limits.
+//! that keeps up. `tests/simulations/rates.rs` has their ceilings, and `docs/limits.md` the limits.
 //!
 //! # What holds besides
 //!

@@ -42,14 +42,20 @@ fn main() -> ExitCode {
         Err(Exit::Fault(text)) => return fault(&[text.trim_end().to_owned()]),
     };
     if cli.version {
-        return print(concat!("highlander ", env!("CARGO_PKG_VERSION")));
+        return print(concat!(
+            "highlander ",
+            env!("CARGO_PKG_VERSION"),
+            " (",
+            env!("HIGHLANDER_COMMIT"),
+            ")"
+        ));
     }
     match cli.command {
         Some(Command::Demo(ref it)) if it.serve => demo::serve::run(cli.admin),
         Some(Command::Demo(_)) => demo::run(),
         Some(Command::Check(ref it)) => check(&it.file, &cli),
         Some(Command::Ctl(ref it)) => ctl::ctl(it),
-        Some(Command::Status(ref it)) => ctl::status(&it.admin_target()),
+        Some(Command::Status(ref it)) => ctl::status(it),
         Some(Command::Verify(ref it)) => verify::run(it),
         Some(Command::Completions(ref it)) => match it.script() {
             Some(script) => print(&script),

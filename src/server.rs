@@ -437,12 +437,11 @@ fn start_cores(
     worker_settings: &WorkerSettings,
     clock: Clock,
 ) -> Result<Vec<Worker>, StartError> {
-    // Offset the CPUs by the process ID, so that several processes with few cores do not all pin to
-    // the first CPU.
-    let first = if cores < cpus.len() { std::process::id() as usize } else { 0 };
+    // A loop that is pinned beside a stranger cannot move to an idle CPU.
+    let has_own_cpus = cores == cpus.len() && worker::is_confined(cpus);
     let mut workers: Vec<Worker> = Vec::with_capacity(cores);
     for index in 0..cores {
-        let cpu = (cores <= cpus.len()).then(|| cpus[(first + index) % cpus.len()]);
+        let cpu = cpus.get(index).copied().filter(|_| has_own_cpus);
         let settings = WorkerSettings { cpu, ..worker_settings.clone() };
         match Worker::start(index, settings) {
             Ok(worker) => workers.push(worker),

@@ -42,6 +42,24 @@ fn the_house_is_in_order() {
     assert!(report.imports >= report.files, "only {} imports were understood", report.imports);
 }
 
+#[test]
+fn the_files_of_perf_make_no_ring() {
+    let report = inspect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("perf/src"));
+    let rings = Vec::from_iter(report.violations.iter().filter(|it| it.kind == Ring));
+    assert!(rings.is_empty() && report.imports >= report.files, "{rings:#?}");
+}
+
+#[test]
+fn the_state_of_the_ledger_imports_nothing_from_the_rule_or_the_reports() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/ledger/state");
+    for entry in fs::read_dir(folder).expect("the folder is there") {
+        let path = entry.expect("it can be read").path();
+        let text = fs::read_to_string(&path).expect("it is text");
+        let mut own = text.lines().filter_map(|it| it.strip_prefix("use crate::ledger::"));
+        assert_eq!(own.find(|it| !it.starts_with("state::")), None, "{path:?}");
+    }
+}
+
 /// A path under the source folder, its text, and the violations expected in it.
 type Case = (&'static str, &'static str, &'static [(usize, Kind)]);
 

@@ -1,6 +1,6 @@
 //! The pages that targets serve, made from seeds in the shapes of a real Kubernetes.
 //!
-//! Numbers and lengths of labels, and the order of series, follow those of real pages. `docs/performance.md`
+//! Numbers and lengths of labels, and the order of series, follow those of real pages. `perf/README.md`
 //! compares the two. `perf/` uses this file too.
 
 pub const TARGET_SERIES: usize = 500;

@@ -3,7 +3,7 @@
 # Number of nodes. From three on, a node that can't see half of them does not lead.
 replicas: 2
 
-# Built from dist/Dockerfile. An empty tag is the chart's appVersion.
+# The release's image, in a registry of yours (docs/install.md). An empty tag is the chart's appVersion.
 image:
   repository: highlander
   tag: ""
@@ -14,6 +14,8 @@ imagePullSecrets: []
 
 # Name of all objects, in place of the release's.
 fullnameOverride: ""
+# Further labels of all objects and pods.
+commonLabels: {}
 
 # true: nothing is stored, and the status page shows what would be (docs/trial.md).
 trial: false
@@ -68,6 +70,8 @@ podDisruptionBudget:
 # The Service that takes the data.
 service:
   type: ClusterIP
+  annotations: {}
+  labels: {}
 
 # Lets in data from anywhere. The admin listener is reached only from the release's namespace, and from this further one.
 networkPolicy:
@@ -82,12 +86,17 @@ serviceMonitor:
 prometheusRule:
   enabled: false
   labels: {}
+  # Where you have published dist/RUNBOOK.md.
+  runbookUrl: RUNBOOK.md
 
 podAnnotations:
   prometheus.io/scrape: "true"
   prometheus.io/port: "9092"
 # Azure's workload identity needs `azure.workload.identity/use: "true"`.
 podLabels: {}
+# Keys that replace or add to the chart's own, for the pod and for the container.
+podSecurityContext: {}
+securityContext: {}
 nodeSelector: {}
 tolerations: []
 

@@ -37,6 +37,7 @@ fn run(uses_fast_path: bool, bytes: &[u8]) -> Vec<String> {
         hold_window: Millis(60_000),
         gap_wait: Millis(120_000),
         out_of_order,
+        coverage_min: 50,
         uses_fast_path,
     });
     let source =

@@ -9,6 +9,7 @@
 
 #![no_main]
 
+use highlander::wire::remote_write::converted::ConvertedHistograms;
 use highlander::wire::remote_write::invalid_series::repair;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
 use highlander::wire::remote_write::series::SeriesHasher;
@@ -46,14 +47,18 @@ fn check(protocol: Protocol, message: &[u8]) {
     let halves = request.halves(DECODED_BYTES_MAX);
     let repaired = repair(&request, DECODED_BYTES_MAX);
     // The reference has no bounds, so it reads only what has passed these.
-    let Ok(in_version_1) = request.in_version_1(DECODED_BYTES_MAX) else { return };
+    let mut known = ConvertedHistograms::default();
+    let Ok(in_version_1) = request.in_version_1(DECODED_BYTES_MAX, known.of_tenant(0)) else {
+        return;
+    };
     let Some(all) = points(&request) else { return };
     assert_eq!(in_version_1.protocol(), Protocol::V1);
     let converted = points(&in_version_1).expect("it is well-formed");
     let histograms = |all: &[Dated]| all.iter().filter(|it| it.1 == Point::Histogram as u8).count();
     match histograms(&all) - histograms(&converted) {
         0 => assert_eq!(converted, all),
-        classic => assert!(protocol == Protocol::V2 && converted.len() >= all.len() + 2 * classic),
+        // Custom buckets have become several samples, or a stale marker one.
+        _ => assert!(protocol == Protocol::V2 && converted.len() >= all.len()),
     }
     if let Some(halves) = halves.expect("it was converted, so it can be read") {
         let mut both = halves.map(|half| points(&half).expect("it is well-formed")).concat();

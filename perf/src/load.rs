@@ -7,6 +7,7 @@
 //! of the ring instead of one. Straight to the sink, 16 connections: 36 000 requests of 32 KiB a
 //! second instead of 73 000, and 63 000 of 2 KiB instead of 81 000.
 
+mod answer;
 mod client;
 mod sealed;
 mod tally;

@@ -26,6 +26,7 @@ mod relay;
 mod replica;
 mod ring;
 mod runner;
+mod scale;
 mod scrape;
 mod sink;
 mod steps;
@@ -58,6 +59,7 @@ enum Part {
     Queues(queues::Options),
     Pair(pair::Options),
     Outage(outage::Options),
+    Scale(scale::Options),
 }
 
 fn main() -> ExitCode {
@@ -74,6 +76,7 @@ fn main() -> ExitCode {
         Part::Queues(options) => queues::run(&options),
         Part::Pair(options) => pair::run(&options),
         Part::Outage(options) => outage::run(&options),
+        Part::Scale(options) => scale::run(&options),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

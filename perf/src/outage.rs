@@ -3,9 +3,9 @@
 //! The measure is one replica that writes directly to the same storage. It runs first, and starts with the
 //! outage's backlog already in its WAL, so only the pair has to wait the outage out.
 
-mod sender;
+pub mod sender;
 mod stencil;
-mod storage;
+pub mod storage;
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -16,18 +16,16 @@ use std::time::Duration;
 
 use argh::FromArgs;
 
-use crate::body::now_ms;
 use crate::fault::{During, Fault};
 use crate::fleet::{Fleet, Replica, SAMPLES, Shape, TARGET_SERIES};
 use crate::programs;
-use crate::reading::Reader;
-use crate::replica::{Answers, INTERVAL_MS, SharedAnswers, put_labels};
+use crate::replica::{Answers, INTERVAL_MS, SharedAnswers};
 use crate::runner::bench::{Folder, free_ports, wait_until_ready};
 use crate::runner::child::{Child, Pipes, Recipe};
 use crate::runner::http::Client;
 use crate::runner::{machine, proc};
 
-use sender::{Sender, Wal};
+use sender::{Sender, Service, Wal, clock_ms};
 use storage::{Rounds, Storage, Tenant};
 
 /// Time before the outage, in which the proxy learns the series and their interval.
@@ -94,10 +92,10 @@ struct Figures {
 }
 
 /// The proxy, and the most that it has counted against `--hold-memory`.
-struct Proxy {
-    child: Child,
-    address: SocketAddr,
-    admin: SocketAddr,
+pub struct Proxy {
+    pub child: Child,
+    pub address: SocketAddr,
+    pub admin: SocketAddr,
     peak_held_bytes: f64,
     held_limit_bytes: f64,
 }
@@ -136,17 +134,10 @@ impl Scene {
             let fleet = Fleet::new(&[Shape::Application], series);
             [0, 1].map(|number| Arc::new(Wal::of(&fleet, replica(number, shards))))
         });
-        // The smaller fleet's series are the first ones of the larger.
-        let all = series[0].max(series[1]);
-        let fleet = Fleet::new(&[Shape::Application], all);
-        let reader = Reader::with_labels(all, |number| {
-            let mut labels = Vec::new();
-            put_labels(&mut labels, &fleet.labels(number, replica(0, 1)));
-            labels
-        });
+        let fleet = Fleet::new(&[Shape::Application], series[0].max(series[1]));
         let samples_per_s =
             f64::from(options.storage_speed) * series[0] as f64 * 1000.0 / INTERVAL_MS as f64;
-        let storage = Storage::start(reader, samples_per_s)?;
+        let storage = Storage::start(&fleet, &series, samples_per_s)?;
         let outage_ms = i64::from(options.outage) * 1000;
         Ok(Scene { wals, series, samples_per_s, outage_ms, storage })
     }
@@ -155,15 +146,16 @@ impl Scene {
     fn catch_up_directly(&self) -> Result<f64, Fault> {
         let back_ms = clock_ms()? + DIRECT_REFUSED_MS;
         let start_ms = back_ms - self.outage_ms;
-        self.storage.reset(self.series, start_ms);
+        self.storage.reset(&self.series, start_ms);
         self.storage.set_down(true);
-        let (to, answers) = ((self.storage.address, Tenant::Failing), Answers::shared());
+        let (to, answers) =
+            ((&Service::of(&[self.storage.address]), Tenant::FAILING), Answers::shared());
         let _sender = Sender::start(to, &self.wals[0][0], start_ms..start_ms, &answers);
         poll_until(back_ms, || Ok(false))?;
         // At twice the replica's rate it takes as long as the outage.
         let took = self.catch_up(2 * self.outage_ms, || Ok(()))?;
         let took = took.ok_or_else(|| Fault("the machine is too slow for one sender".into()))?;
-        match self.storage.rounds(Tenant::Failing, clock_ms()? - CAUGHT_UP_MS)? {
+        match self.storage.rounds(Tenant::FAILING, clock_ms()? - CAUGHT_UP_MS)? {
             rounds if rounds.is_whole() => Ok(took),
             rounds => Err(Fault(format!("the direct sender's data is not whole: {rounds:?}"))),
         }
@@ -171,27 +163,27 @@ impl Scene {
 
     fn through(&self, mut proxy: Proxy, direct_s: f64) -> Result<Figures, Fault> {
         let (start_ms, address) = (clock_ms()?, proxy.address);
-        self.storage.reset(self.series, start_ms);
+        self.storage.reset(&self.series, start_ms);
         let answers = [Answers::shared(), Answers::shared()];
         let start = |tenant: Tenant, replica: usize, from_ms: i64| {
-            let (wal, answers) = (&self.wals[tenant as usize][replica], &answers[tenant as usize]);
-            Sender::start((address, tenant), wal, start_ms..from_ms, answers)
+            let (wal, answers) = (&self.wals[tenant.0][replica], &answers[tenant.0]);
+            Sender::start((&Service::of(&[address]), tenant), wal, start_ms..from_ms, answers)
         };
-        let promoted = start(Tenant::Failing, 0, start_ms);
-        let mut others = vec![start(Tenant::Healthy, 0, start_ms)];
+        let promoted = start(Tenant::FAILING, 0, start_ms);
+        let mut others = vec![start(Tenant::HEALTHY, 0, start_ms)];
         thread::sleep(HEAD_START);
-        others.extend([Tenant::Failing, Tenant::Healthy].map(|it| start(it, 1, start_ms)));
+        others.extend([Tenant::FAILING, Tenant::HEALTHY].map(|it| start(it, 1, start_ms)));
 
         let down_ms = start_ms + WARMUP_MS;
         proxy.watch_until(down_ms)?;
         self.storage.set_down(true);
-        take(&answers[Tenant::Healthy as usize]);
+        take(&answers[Tenant::HEALTHY.0]);
         proxy.watch_until(down_ms + (self.outage_ms - RESTART_MS) / 2)?;
         eprintln!("outage: the promoted replica restarts");
         // A Prometheus that starts never sends what it had waiting.
         drop(promoted);
         proxy.watch_until(down_ms + (self.outage_ms + RESTART_MS) / 2)?;
-        others.push(start(Tenant::Failing, 0, clock_ms()?));
+        others.push(start(Tenant::FAILING, 0, clock_ms()?));
         proxy.watch_until(down_ms + self.outage_ms)?;
 
         eprintln!("outage: the storage is back");
@@ -201,12 +193,12 @@ impl Scene {
         let rounds = |tenant| self.storage.rounds(tenant, due_ms);
         Ok(Figures {
             catch_up_s,
-            rounds: [rounds(Tenant::Failing)?, rounds(Tenant::Healthy)?],
+            rounds: [rounds(Tenant::FAILING)?, rounds(Tenant::HEALTHY)?],
             peak_rss_mib: proc::peak_kib(proxy.child.pid())? as f64 / 1024.0,
             peak_held_mib: proxy.peak_held_bytes / f64::from(1 << 20),
             held_limit_mib: proxy.held_limit_bytes / f64::from(1 << 20),
             cpu_s: proc::cpu_s(proxy.child.pid())?,
-            healthy: take(&answers[Tenant::Healthy as usize]),
+            healthy: take(&answers[Tenant::HEALTHY.0]),
         })
     }
 
@@ -220,14 +212,14 @@ impl Scene {
         let back_ms = clock_ms()?;
         let has_caught_up = poll_until(back_ms + timeout_ms, || {
             watch()?;
-            Ok(clock_ms()? - self.storage.watermark_ms(Tenant::Failing) <= CAUGHT_UP_MS)
+            Ok(clock_ms()? - self.storage.watermark_ms(Tenant::FAILING) <= CAUGHT_UP_MS)
         })?;
         Ok(has_caught_up.then_some((clock_ms()? - back_ms) as f64 / 1000.0))
     }
 }
 
 impl Proxy {
-    fn start(
+    pub fn start(
         binary: PathBuf,
         more: &str,
         storage: SocketAddr,
@@ -239,7 +231,8 @@ impl Proxy {
         let flags = format!("--listen {address} --admin {admin} --remote http://{storage} {more}");
         let mut argv = vec![binary.display().to_string()];
         argv.extend(flags.split_whitespace().map(str::to_owned));
-        let recipe = Recipe { name: "highlander".into(), argv, cores: programs::all_cores()? };
+        let recipe =
+            Recipe { name: format!("highlander-{port}"), argv, cores: programs::all_cores()? };
         let mut child = Child::start(&recipe, &folder.0, Pipes::None)?;
         wait_until_ready(&mut child, || TcpStream::connect(admin).map(drop).during(admin))?;
         Ok(Proxy { child, address, admin, peak_held_bytes: 0.0, held_limit_bytes: 0.0 })
@@ -255,22 +248,20 @@ impl Proxy {
         let Ok(page) = Client::open(self.admin).and_then(|mut it| it.get("/metrics")) else {
             return Ok(());
         };
-        let gauge = |name: &str| {
-            let value = page.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok());
-            value.unwrap_or_default()
-        };
-        self.peak_held_bytes = self.peak_held_bytes.max(gauge("highlander_hold_bytes "));
-        self.held_limit_bytes = self.held_limit_bytes.max(gauge("highlander_hold_limit_bytes "));
+        self.peak_held_bytes = self.peak_held_bytes.max(gauge(&page, "highlander_hold_bytes "));
+        self.held_limit_bytes =
+            self.held_limit_bytes.max(gauge(&page, "highlander_hold_limit_bytes "));
         Ok(())
     }
 }
 
-fn clock_ms() -> Result<i64, Fault> {
-    Ok(now_ms()?.cast_signed())
+/// Returns the number that follows `prefix` on a page of metrics, or 0.
+pub fn gauge(page: &str, prefix: &str) -> f64 {
+    page.lines().find_map(|line| line.strip_prefix(prefix)?.parse().ok()).unwrap_or_default()
 }
 
 /// Returns whether `is_done` has become true before `end_ms`.
-fn poll_until(
+pub fn poll_until(
     end_ms: i64,
     mut is_done: impl FnMut() -> Result<bool, Fault>,
 ) -> Result<bool, Fault> {
@@ -284,7 +275,7 @@ fn poll_until(
 }
 
 /// Returns the answers so far, and counts anew.
-fn take(answers: &SharedAnswers) -> Answers {
+pub fn take(answers: &SharedAnswers) -> Answers {
     std::mem::replace(&mut *answers.lock().expect("nobody panics with it"), Answers::new())
 }
 

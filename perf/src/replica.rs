@@ -30,6 +30,8 @@ pub struct Answers {
     /// Tries that were not accepted.
     pub refused: u64,
     pub times: Histogram,
+    /// The longest time that one request has taken, with all its tries.
+    pub longest_wait: Duration,
 }
 
 pub type SharedAnswers = Arc<Mutex<Answers>>;
@@ -49,11 +51,15 @@ pub struct Pushing {
 
 impl Answers {
     pub fn new() -> Answers {
-        Answers { samples: 0, refused: 0, times: Histogram::new() }
+        Answers { samples: 0, refused: 0, times: Histogram::new(), longest_wait: Duration::ZERO }
     }
 
     pub fn shared() -> SharedAnswers {
         Arc::new(Mutex::new(Answers::new()))
+    }
+
+    pub fn on_waited(&mut self, wait: Duration) {
+        self.longest_wait = self.longest_wait.max(wait);
     }
 
     /// Counts a try that has just ended.

@@ -13,13 +13,15 @@ pub mod machine;
 pub mod proc;
 mod report;
 mod scenario;
+mod settings;
 mod trial;
 
+use std::fmt::Write;
 use std::fs;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use argh::FromArgs;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -29,8 +31,10 @@ use crate::load::Shape;
 use crate::ring;
 use crate::tls::Certificate;
 use candidate::{Candidate, Programs};
-use child::Recipe;
-use scenario::{Scenario, Verdict};
+use report::Row;
+use scenario::Scenario;
+use settings::Settings;
+use trial::{Trial, Verdict};
 
 /// Compare candidates: each alone on one core, load and sink on another, in interleaved rounds.
 #[derive(FromArgs)]
@@ -105,19 +109,6 @@ pub struct Options {
     out: Option<PathBuf>,
 }
 
-/// Settings of every scenario.
-pub struct Settings {
-    programs: Programs,
-    /// The certificate of candidates that are pushed to over TLS.
-    certificate: Certificate,
-    requests: Option<u64>,
-    warmup: u64,
-    send: Shape,
-    candidate_core: usize,
-    load_core: usize,
-    interrupted: Arc<AtomicBool>,
-}
-
 /// Runs the scenarios one after the other and writes the results after each, so that a fault costs
 /// no more than its own scenario.
 pub fn run(options: Options) -> Result<(), Fault> {
@@ -172,46 +163,84 @@ impl Settings {
             interrupted,
         })
     }
+}
 
-    /// Settings of this run for the head of the results.
-    fn describe(&self) -> Vec<(&'static str, String)> {
-        vec![
-            ("candidate", format!("core {}", self.candidate_core)),
-            ("load and sink", format!("core {}, requests sent {}", self.load_core, self.send)),
-            ("haproxy", machine::version("haproxy", "-v")),
-            ("haproxy's TLS", machine::output_line("haproxy", "-vv", "Running on OpenSSL")),
-            ("nginx", machine::version("nginx", "-v")),
-        ]
+impl Scenario {
+    /// Runs the scenario and adds its results to `text`, as far as they go when a fault ends it.
+    fn run(
+        self,
+        settings: &Settings,
+        options: &Options,
+        text: &mut String,
+    ) -> Result<Verdict, Fault> {
+        let candidates = self.candidates(&options.candidates.0)?;
+        match self {
+            Self::Forward | Self::Tls | Self::Cores => {
+                self.compare(settings, options, &candidates, text)
+            }
+            Self::Churn => churn::run(settings, &candidates, text),
+            Self::HalfSent => half_sent::run(settings, options.stalled, &candidates, text),
+        }
     }
 
-    /// A fault once a signal has asked for the end; Drop then ends the children.
-    fn check_interrupted(&self) -> Result<(), Fault> {
-        // Relaxed: a lone flag.
-        let interrupted = self.interrupted.load(Ordering::Relaxed);
-        if interrupted { Err(Fault(String::from("interrupted"))) } else { Ok(()) }
+    fn compare(
+        self,
+        settings: &Settings,
+        options: &Options,
+        candidates: &[Candidate],
+        text: &mut String,
+    ) -> Result<Verdict, Fault> {
+        let mut rows = Vec::new();
+        let mut outcome = Ok(());
+        'all: for &body_bytes in &options.bodies.0 {
+            for &connections in &options.connections.0 {
+                let mut group = self.rows(candidates, body_bytes, connections);
+                outcome = measure(settings, options.rounds, &mut group);
+                rows.append(&mut group);
+                if outcome.is_err() {
+                    break 'all;
+                }
+            }
+        }
+        let _ = write!(text, "\n## {}\n\n{}", self.name(), report::tables(self, &rows));
+        outcome?;
+        let failures = rows.iter().flat_map(|row| &row.samples).any(|sample| sample.failures > 0);
+        Ok(if failures { Verdict::Failures } else { Verdict::Clean })
     }
 
-    /// A part of this program as a process of its own, on the load's core.
-    fn own_part(&self, name: &str, args: &[&str]) -> Recipe {
-        let own = self.programs.own.to_string_lossy().into_owned();
-        let args = args.iter().map(|arg| (*arg).to_owned());
-        let argv = std::iter::once(own).chain(args).collect();
-        Recipe { name: name.to_owned(), argv, cores: self.load_core.to_string() }
+    fn rows(self, candidates: &[Candidate], body_bytes: usize, connections: usize) -> Vec<Row> {
+        let cores: &[usize] = if self == Self::Cores { &[1, 2] } else { &[1] };
+        let mut rows = Vec::new();
+        for &candidate in candidates {
+            for &cores in cores {
+                let trial = Trial { candidate, cores, body_bytes, connections };
+                rows.push(Row { trial, samples: Vec::new() });
+            }
+        }
+        rows
     }
+}
 
-    fn candidate_cores(&self, cores: usize) -> std::ops::Range<usize> {
-        self.candidate_core..self.candidate_core + cores
+/// All rounds of one group, one candidate after the other in each.
+fn measure(settings: &Settings, rounds: usize, group: &mut [Row]) -> Result<(), Fault> {
+    for round in 1..=rounds {
+        for row in &mut *group {
+            let trial = &row.trial;
+            let sample = trial.run(settings)?;
+            eprintln!(
+                "{} B x {} round {round}: {} on {}: {:.3} s per 10k, {:.0}/s",
+                trial.body_bytes,
+                trial.connections,
+                trial.candidate,
+                trial.cores,
+                sample.cpu_s_per_10k,
+                sample.per_second
+            );
+            row.samples.push(sample);
+            settings.check_interrupted()?;
+        }
     }
-
-    fn candidate_cpu_list(&self, cores: usize) -> String {
-        let list: Vec<String> = self.candidate_cores(cores).map(|core| core.to_string()).collect();
-        list.join(",")
-    }
-
-    /// Seconds that the candidate's cores were busy so far, with any process.
-    fn candidate_busy_s(&self, cores: usize) -> Result<f64, Fault> {
-        self.candidate_cores(cores).map(proc::core_busy_s).sum()
-    }
+    Ok(())
 }
 
 /// Values with commas between them. A type of its own, because argh takes a Vec for an option that

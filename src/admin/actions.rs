@@ -1,5 +1,5 @@
 //! Actions of operators: promote or pin a source, drain one for maintenance, transfer the lead,
-//! reload, skip a request in a queue or a group's held samples.
+//! reload, skip a request in a queue or a group's held samples, acknowledge losses.
 //!
 //! The promoted source is not changed here. A request is stored in the group, and
 //! [`crate::proxy::ticker`] carries it out at its next 100 ms tick. No sample is lost, because the
@@ -24,6 +24,7 @@ use crate::election::source_state::SourceState;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::Skipped;
 use crate::queue::io::handle::SkipScope;
+use crate::upstream::loss_list::Loss;
 use crate::wire::http::head::query_pairs;
 use crate::wire::http::page::{Page, PageStatus};
 
@@ -45,6 +46,8 @@ pub enum Action {
     Reload,
     /// Drops a queued request, or a group's held samples, that an endpoint does not accept.
     Skip,
+    /// Takes the listed losses out of the headline.
+    Acknowledge,
 }
 
 impl Action {
@@ -57,6 +60,7 @@ impl Action {
             b"/-/handover" => Some(Action::TransferLead),
             b"/-/reload" => Some(Action::Reload),
             b"/-/skip" => Some(Action::Skip),
+            b"/-/acknowledge" => Some(Action::Acknowledge),
             _ => None,
         }
     }
@@ -81,6 +85,7 @@ pub fn run_action(
         Action::Drain => drain(&arguments, state, who),
         Action::TransferLead => transfer_lead(&arguments, state, who),
         Action::Skip => skip(&arguments, state, who),
+        Action::Acknowledge => acknowledge(&arguments, state, who),
         Action::Reload if arguments.has_any_argument() => {
             refuse(PageStatus::BadRequest, "all of the configuration is read, or nothing")
         }
@@ -427,6 +432,9 @@ fn transfer_lead(arguments: &ActionArguments<'_>, state: &AdminState, who: &str)
     else {
         return refuse(PageStatus::Conflict, "there is no other node");
     };
+    if !arguments.has_any_argument() {
+        cluster.drain();
+    }
     let groups = arguments.find_groups(state)?;
     let led: Vec<&Arc<GroupState>> =
         groups.iter().filter(|group| group.view().role == NodeRole::Leader).collect();
@@ -441,6 +449,24 @@ fn transfer_lead(arguments: &ActionArguments<'_>, state: &AdminState, who: &str)
     }
     let count = led.len();
     Ok((PageStatus::Accepted, format!("{count} of its groups are given to other nodes")))
+}
+
+/// Acknowledges the losses of the named group, which may be gone by now, or else all.
+fn acknowledge(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
+    if arguments.source.is_some() {
+        return refuse(PageStatus::BadRequest, "losses are listed by group, not by source");
+    }
+    let part =
+        |part: &Option<Cow<'_, [u8]>>| lossy_text(part.as_deref().unwrap_or_default()).into_owned();
+    let named =
+        arguments.has_any_argument().then(|| (part(&arguments.tenant), part(&arguments.group)));
+    let is_meant = |it: &Loss| named.is_none() || it.group == named;
+    let message = match state.ledgers.context.losses.acknowledge(is_meant, state.clock.unix_now()) {
+        0 => return Ok((PageStatus::Ok, "there is no loss to acknowledge".to_owned())),
+        count => format!("acknowledged {} of losses", counted(count as u64, "period")),
+    };
+    state.log.info(&format!("{who} has {message}"));
+    Ok((PageStatus::Ok, message))
 }
 
 /// Skips in the named group or queue. If neither is named, a queue is meant if there is one.

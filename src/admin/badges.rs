@@ -49,6 +49,8 @@ pub struct Badge(Severity, &'static str);
 impl Badge {
     pub const HANDOVER: Badge = Badge(Severity::Note, "a hand-over is under way");
 
+    pub const STALLED: Badge = Badge(Severity::Missing, "samples do not reach an endpoint");
+
     pub fn json(&self) -> Value {
         severity_json(self.0, self.1)
     }
@@ -77,11 +79,20 @@ impl Badge {
         Some(Badge(Severity::Wrong, text))
     }
 
+    /// Returns the verdict for a fault that may have no row.
+    pub fn of_node_fault(kind: FaultKind) -> Option<Badge> {
+        match kind {
+            FaultKind::NothingPromoted => Some(Badge(Severity::Missing, "nothing is promoted")),
+            FaultKind::Endpoint => Some(Badge(Severity::Wrong, "an endpoint fails")),
+            _ => None,
+        }
+    }
+
     /// Returns the badge for a loss, which must be ongoing.
     pub fn of_loss(loss: &Loss) -> Option<Badge> {
         use LossCause::*;
         match loss.cause {
-            Rejected | Denied | Throttled | Invalid | Refused => {
+            Rejected | Denied | Throttled | TurnedAway | Invalid | Refused => {
                 Some(Badge(Severity::Missing, "samples are refused"))
             }
             Late | Dropped => Some(Badge(Severity::Missing, "samples are missing")),
@@ -121,24 +132,25 @@ pub fn group_badges(group: &GroupState, mut badges: Vec<Badge>, now: Millis) -> 
     badges
 }
 
-/// Returns the overall verdict. `of_losses` is the worst badge of any loss, even one whose group
-/// has no row.
+/// Returns the overall verdict. `of_node` is the worst badge that may have no row.
 pub fn verdict(
     rows: &[(Arc<GroupState>, Vec<Badge>)],
-    of_losses: Option<Badge>,
+    of_node: Option<Badge>,
     has_faults: bool,
-) -> Value {
-    let worst = rows.iter().filter_map(|(_, badges)| badges.first().copied()).max().max(of_losses);
+) -> (Severity, String) {
+    let of_rows = rows.iter().filter_map(|(_, badges)| badges.first().copied()).max();
+    // Of two with the same severity, the row's says more.
+    let worst = of_node.into_iter().chain(of_rows).max_by_key(|it| it.0);
     let Some(worst @ Badge(severity @ (Severity::Wrong | Severity::Missing), text)) = worst else {
         return match has_faults {
-            true => severity_json(Severity::Wrong, "something is wrong"),
-            false => severity_json(Severity::Well, "all is well"),
+            true => (Severity::Wrong, "something is wrong".into()),
+            false => (Severity::Well, "all is well".into()),
         };
     };
     match &rows.iter().filter(|(_, badges)| badges.contains(&worst)).collect::<Vec<_>>()[..] {
-        [] => severity_json(severity, text),
-        [(one, _)] => severity_json(severity, &format!("{text} in {}", describe_group(&one.name))),
-        several => severity_json(severity, &format!("{text} in {} groups", several.len())),
+        [] => (severity, text.into()),
+        [(one, _)] => (severity, format!("{text} in {}", describe_group(&one.name))),
+        several => (severity, format!("{text} in {} groups", several.len())),
     }
 }
 

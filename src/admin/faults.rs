@@ -18,7 +18,7 @@ use crate::election::group_view::NodeRole;
 use crate::election::source::GroupName;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::history::HandoverRecord;
-use crate::ledger::reports::flow::EndpointHealth;
+use crate::ledger::state::flow::EndpointHealth;
 use crate::proxy::core::CoreHandle;
 use crate::upstream::endpoint::{Endpoint, LastError};
 use crate::upstream::loss_list::GroupLabels;
@@ -398,7 +398,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_core_that_does_not_beat_is_no_healthy_one() {
+    fn a_core_that_does_not_tick_is_no_healthy_one() {
         let core = |index, last_tick| {
             let handle = CoreHandle::new(index, UnixStream::pair().expect("two descriptors").0);
             handle.load.last_tick.store(last_tick, Ordering::Relaxed);
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_of_a_thousand_groups_is_told_in_a_few_lines() {
+    fn a_fault_of_a_thousand_groups_is_reported_in_a_few_lines() {
         let clocks = (0..1000).map(|group| FaultKind::ClockOff.fault(format!("clock {group}")));
         let all: Vec<Fault> = [FaultKind::NoLeader.fault("x")].into_iter().chain(clocks).collect();
         let texts = texts(&all);

@@ -11,8 +11,8 @@ use crate::election::group_state::GroupState;
 use crate::election::source::{GroupName, SourceId};
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::LedgerStatus;
-use crate::ledger::reports::flow::{EndpointHealth, Hindrance, PromotedFlow};
 use crate::ledger::reports::refused::RefusedSamples;
+use crate::ledger::state::flow::{EndpointHealth, Hindrance, PromotedFlow};
 use crate::runtime::log::local_time;
 
 /// Reports that the ledger refuses a seat's promoted source.

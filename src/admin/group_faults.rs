@@ -7,7 +7,7 @@ use crate::admin::state::{describe_group, source_name};
 use crate::base::limits::HANDOVER_SLOW;
 use crate::base::limits::{SOURCE_MISSED_AFTER, STANDBY_REMEMBERED};
 use crate::base::time::Millis;
-use crate::election::clock_offset::describe_clock_skew;
+use crate::election::clock_offset::{ClockBasis, describe_clock_skew};
 use crate::election::group_state::{GroupState, LostGroup};
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source_state::SourceState;
@@ -15,7 +15,7 @@ use crate::election::tenant_hints::Difference;
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::io::handovers::HandoverUnderWay;
 use crate::ledger::io::history::HandoverRecord;
-use crate::ledger::reports::flow::EndpointHealth;
+use crate::ledger::state::flow::EndpointHealth;
 use crate::wire::http::reply::Refusal;
 
 /// Explains how to clear a message about sources that were removed on purpose.
@@ -163,7 +163,14 @@ pub fn non_replica_sources_fault(group: &GroupState, last: &HandoverRecord) -> O
 pub fn replica_mismatch_faults(group: &GroupState) -> Vec<String> {
     let is_led = group.view().role == NodeRole::Leader;
     let notes = group.replica_notes();
-    notes.iter().filter(|_| is_led).map(ToString::to_string).collect()
+    notes.iter().filter(|it| is_led && it.is_fault).map(ToString::to_string).collect()
+}
+
+/// Describes the limits that apply to the group, and are no faults.
+pub fn notes(group: &GroupState) -> Option<String> {
+    let (is_led, notes) = (group.view().role == NodeRole::Leader, group.replica_notes());
+    let note = notes.iter().find(|it| is_led && !it.is_fault)?;
+    Some(format!("in {} {note}", describe_group(&group.name)))
 }
 
 /// Reports standbys whose credentials differ from the promoted source's, in a header that
@@ -253,7 +260,9 @@ pub fn destination_mismatch_fault(
 pub fn clock_skew_fault(group: &GroupState) -> Option<String> {
     let sources = group.sources();
     let of = |source: &Arc<SourceState>| {
-        let offset_ms = source.clock_offset_ms()?;
+        // Rulers evaluate the past on purpose: vmalert by 30 s. Only an `up` shows a slow clock.
+        let is_known = |ms: &i64| *ms > 0 || source.clock_basis() == ClockBasis::Up;
+        let offset_ms = source.clock_offset_ms().filter(is_known)?;
         Some((offset_ms.unsigned_abs(), describe_clock_skew(offset_ms)?, source_name(&source.name)))
     };
     let mut wrong: Vec<_> = sources.all.iter().filter_map(of).collect();
@@ -352,6 +361,7 @@ fn remedy(refusal: Refusal, health: EndpointHealth) -> Option<&'static str> {
         | Refusal::EndpointTimedOut
         | Refusal::EndpointRedirects
         | Refusal::EndpointLacksCredentials
+        | Refusal::BodyMalformed
         | Refusal::NotLeader => None,
     }
 }
@@ -491,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_that_are_told_503_are_named_with_the_reason_and_what_to_set() {
+    fn sources_that_get_503_are_named_with_the_reason_and_what_to_set() {
         let groups = GroupRegistry::new(1, 10);
         let refuse = |names: &[&str], reason| {
             for name in names {
@@ -519,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_are_off_are_told_with_the_worst_by_name() {
+    fn clocks_that_are_off_are_reported_with_the_worst_by_name() {
         let groups = GroupRegistry::new(1, 10);
         let fault_for = |name, offset_ms| {
             let (group, source) = attach(&groups, name);
@@ -527,6 +537,7 @@ mod tests {
             clock_skew_fault(&group)
         };
         assert_eq!((fault_for("a", None), fault_for("b", Some(-3_000))), (None, None));
+        assert_eq!(fault_for("ruler", Some(-32_000)), None);
         let text = "the clock of source 'c' in group 'g' is 1m1s ahead of ours";
         assert_eq!(fault_for("c", Some(61_200)).as_deref(), Some(text));
         let two = Some(format!("{text}; further clocks that are off: 1"));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::admin::state::describe_group;
+use crate::base::text::counted;
 use crate::base::time::UnixMillis;
 use crate::election::source::GroupName;
 use crate::upstream::loss_list::{GroupLabels, Loss, LossCause};
@@ -20,21 +21,24 @@ pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
 /// Summarizes an ongoing loss. The endpoint's error message and a silence are reported as separate
 /// faults.
 pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
+    let verb = if loss.samples.saturating_add(loss.requests) == 1 { "was" } else { "were" };
     let fate = match loss.cause {
         _ if !loss.is_ongoing(now) => return None,
         LossCause::Silence => return None,
         LossCause::Late => "came too late to be stored".to_owned(),
-        LossCause::Invalid => "were invalid".to_owned(),
+        LossCause::TurnedAway => format!("{verb} turned away: {}", loss.message),
         LossCause::Refused => {
-            "were given up: they were a standby's, and an endpoint kept refusing them".to_owned()
+            format!("{verb} given up: an endpoint kept refusing a standby's samples")
         }
-        cause => format!("were {}", cause.name()),
+        cause => format!("{verb} {}", cause.name()),
     };
     let count = match (loss.samples, loss.requests) {
         (0, 0) => "an unknown number of samples".to_owned(),
-        (samples, 0) => format!("{samples} samples"),
-        (0, requests) => format!("{requests} requests"),
-        (samples, requests) => format!("{samples} samples and {requests} more requests"),
+        (samples, 0) => counted(samples, "sample"),
+        (0, requests) => counted(requests, "request"),
+        (samples, requests) => {
+            format!("{} and {}", counted(samples, "sample"), counted(requests, "more request"))
+        }
     };
     let group = loss.group.as_ref().map(|(tenant, group)| {
         let name = GroupName { tenant: tenant.as_bytes().into(), group: group.as_bytes().into() };
@@ -64,5 +68,6 @@ pub fn json(loss: &Loss, now: UnixMillis) -> Value {
         "words": message,
         "examples": loss.examples,
         "node": loss.node,
+        "acknowledged": loss.acknowledged.map(|at| at.0),
     })
 }

@@ -15,7 +15,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::admin::badges::Severity;
 use crate::admin::faults::FaultKind;
+use crate::admin::overview::Overview;
 use crate::admin::state::{
     AdminState, EndpointQueue, GroupsByName, core_tick_age, lossy_text, source_name,
 };
@@ -25,8 +27,8 @@ use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source::SourceName;
 use crate::election::source_state::SourceState;
 use crate::ledger::io::driver::LedgerStatus;
-use crate::ledger::reports::counts::SampleCounts;
 use crate::ledger::reports::survey::SourceSurvey;
+use crate::ledger::state::counts::SampleCounts;
 use crate::runtime::metrics::{
     AnswerClass, BUCKET_ENDS_SECONDS, Counter, Histogram, HistogramSum, RequestOutcome,
 };
@@ -36,7 +38,10 @@ use crate::wire::exposition::{Exposition, Family, MetricKind};
 /// Renders all metrics in the Prometheus text format.
 pub fn exposition(state: &AdminState) -> String {
     let mut out = Exposition::default();
-    let version = [("version", env!("CARGO_PKG_VERSION").into())];
+    let version = [
+        ("version", env!("CARGO_PKG_VERSION").into()),
+        ("revision", env!("HIGHLANDER_COMMIT").into()),
+    ];
     let help = "Which program this is; always 1.";
     out.family("highlander_build_info", MetricKind::Gauge, help).sample(&version, 1.0);
     for counter in Counter::ALL {
@@ -56,6 +61,9 @@ pub fn exposition(state: &AdminState) -> String {
     out.single("highlander_hold_bytes", MetricKind::Gauge, help, taken);
     let (help, limit) = ("The most that may be kept, --hold-memory.", memory.budget() as f64);
     out.single("highlander_hold_limit_bytes", MetricKind::Gauge, help, limit);
+    let help = "Bytes of the label cache, which takes at most half of the free --hold-memory.";
+    let cached = state.ledgers.context.label_table.bytes() as f64;
+    out.single("highlander_label_cache_bytes", MetricKind::Gauge, help, cached);
     if let Some(space) = &state.hold_dir_space {
         let (help, taken) = ("Bytes of the files in --hold-dir.", space.taken() as f64);
         out.single("highlander_hold_dir_bytes", MetricKind::Gauge, help, taken);
@@ -72,10 +80,17 @@ pub fn exposition(state: &AdminState) -> String {
     out.into_text()
 }
 
-/// Exports the number of current faults of each kind.
+/// Exports the verdict, and the number of current faults of each kind.
 fn faults(state: &AdminState, out: &mut Exposition) {
-    let (all, help) =
-        (state.faults(), "Present faults by kind; /status describes each in plain words.");
+    let Overview { faults: all, verdict: (severity, _), .. } = Overview::of(state, &[]);
+    let verdict = match severity {
+        Severity::Well | Severity::Note => 0.0,
+        Severity::Wrong => 1.0,
+        Severity::Missing => 2.0,
+    };
+    let help = "0: all is well. 1: a fault needs attention. 2: samples do not reach the storage.";
+    out.single("highlander_verdict", MetricKind::Gauge, help, verdict);
+    let help = "Present faults by kind; /status describes each in plain words.";
     let mut family = out.family("highlander_faults", MetricKind::Gauge, help);
     for kind in FaultKind::ALL {
         let count = all.iter().filter(|fault| fault.kind == *kind).count();

@@ -8,17 +8,21 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::admin::badges::{self, Badge};
+use crate::admin::badges::{self, Badge, Severity, severity_json};
 use crate::admin::completeness::UNNAMED_TARGET;
 use crate::admin::faults::{self, Fault, FaultKind};
 use crate::admin::peers::ITEMS_MAX;
 use crate::admin::state::{AdminState, group_labels, list};
 use crate::admin::{losses, waiting};
+use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
-use crate::ledger::reports::counts::GroupCounts;
 use crate::ledger::reports::survey::FILLED_NAMED_MAX;
+use crate::ledger::state::counts::GroupCounts;
 use crate::upstream::loss_list::{GroupLabels, Loss};
+
+/// The verdict turns red when a request has waited so long for an endpoint. A restart is over sooner.
+const STALLED_AFTER: Millis = Millis(60_000);
 
 /// A snapshot of this node's faults, losses and group badges, for the status page.
 pub struct Overview {
@@ -27,8 +31,8 @@ pub struct Overview {
     pub losses: Vec<Loss>,
     /// All groups in name order, each with its badges, worst first.
     pub rows: Vec<(Arc<GroupState>, Vec<Badge>)>,
-    /// The overall severity and its one-line text, as JSON.
-    verdict: Value,
+    /// The overall severity and its one-line text.
+    pub verdict: (Severity, String),
 }
 
 impl Overview {
@@ -54,8 +58,14 @@ impl Overview {
             (group.clone(), badges::group_badges(group, badges, state.clock.now()))
         };
         let rows: Vec<_> = groups.values().map(row).collect();
-        let verdict =
-            badges::verdict(&rows, losses.iter().filter_map(badge_of).max(), !faults.is_empty());
+        let upstreams = state.upstreams.load();
+        let mut all_waiting =
+            upstreams.endpoints.iter().flat_map(|it| waiting::waiting_for_endpoint(state, it));
+        let stalled =
+            all_waiting.any(|it| now >= it.since.after(STALLED_AFTER)).then_some(Badge::STALLED);
+        let of_faults = faults.iter().filter_map(|it| Badge::of_node_fault(it.kind));
+        let of_node = losses.iter().filter_map(badge_of).chain(of_faults).chain(stalled).max();
+        let verdict = badges::verdict(&rows, of_node, !faults.is_empty());
         Overview { faults, losses, rows, verdict }
     }
 
@@ -84,7 +94,7 @@ impl Overview {
             |it: &Fault| json!({ "kind": it.kind.name(), "group": it.group, "text": it.text });
         let upstreams = state.upstreams.load();
         json!({
-            "verdict": self.verdict,
+            "verdict": severity_json(self.verdict.0, &self.verdict.1),
             "faults": faults.iter().map(fault).collect::<Value>(),
             "received": counts.received,
             "stored": counts.stored,

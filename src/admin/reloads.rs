@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_told_until_one_is_taken_over() {
+    fn a_refusal_is_reported_until_one_is_taken_over() {
         let mut last = ReloadStatus::since(UnixMillis(5));
         assert_eq!(last.fault(), None);
         last.on_refused(vec!["a is bad".into(), "b too".into()]);

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::admin::overview::Overview;
 use crate::admin::peers::{ITEMS_MAX, Peers, REPORT_EVERY, split_report};
 use crate::admin::state::AdminState;
+use crate::admin::waiting::waiting_for_endpoint;
 use crate::base::text::shortened;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::cluster_handle::ClusterHandle;
@@ -20,6 +21,8 @@ use crate::cluster::message::REPORT_BYTES_MAX;
 use crate::upstream::loss_list::Loss;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A request that has been queued for no longer than this is no backlog.
+const QUEUED_BRIEFLY: Millis = Millis(1_000);
 /// A piece's texts are shortened to each of these lengths in turn, until it fits into a datagram.
 const TEXT_TRUNCATION_BYTES: [usize; 4] = [usize::MAX, 600, 300, 80];
 
@@ -89,11 +92,21 @@ impl Reporter {
             if now >= due || has_joined || woken != Err(RecvTimeoutError::Timeout) {
                 due = now.after(REPORT_EVERY);
                 self.report(has_joined);
+                self.cluster.set_delivering(self.is_delivering());
             }
             if woken == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
         }
+    }
+
+    /// Returns whether no request waits for an endpoint. A group's next leader would overtake it.
+    fn is_delivering(&self) -> bool {
+        let (state, upstreams) = (&self.state, self.state.upstreams.load());
+        let recent = state.clock.unix_now().before(QUEUED_BRIEFLY);
+        let mut oldest = upstreams.queues.iter().filter_map(|it| it.queue.depth().oldest());
+        oldest.all(|it| it >= recent)
+            && upstreams.endpoints.iter().all(|it| waiting_for_endpoint(state, it).is_empty())
     }
 
     /// Processes received reports and membership changes. Returns whether a node has joined.
@@ -136,9 +149,11 @@ impl Reporter {
         self.next_loss_index += count;
         // Send each update in two reports, so that one lost datagram does not leave an entry out of
         // date.
-        let has_grown =
-            |it: &&&Loss| it.node.is_none() && it.noted >= Some(since.before(REPORT_EVERY));
-        let sent = losses.iter().filter(has_grown).take(ITEMS_MAX).chain(repeated);
+        let has_changed = |it: &&&Loss| {
+            let grown = it.noted.filter(|_| it.node.is_none());
+            grown.max(it.acknowledged) >= Some(since.before(REPORT_EVERY))
+        };
+        let sent = losses.iter().filter(has_changed).take(ITEMS_MAX).chain(repeated);
         let pieces = sent.map(|loss| json!({ "loss": loss.to_json() }));
         for piece in pieces.chain(split_report(overview.report(&self.state))) {
             // If the queue is full, the piece is left for the next report.

@@ -14,7 +14,9 @@ use crate::admin::state::{
     without_default_group,
 };
 use crate::admin::summary::Summary;
-use crate::admin::{completeness, faults, losses, waiting};
+use crate::admin::{completeness, faults, group_faults, losses, waiting};
+use crate::base::limits::FAULTS_SHOWN_MAX;
+use crate::base::text::plain;
 use crate::base::time::Millis;
 use crate::cluster::node::NodeAddresses;
 use crate::election::group_state::{GroupState, OperatorRequest};
@@ -23,7 +25,7 @@ use crate::election::source::{GroupName, Weight};
 use crate::election::source_state::SourceState;
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::io::history::HandoverRecord;
-use crate::ledger::reports::counts::SampleCounts;
+use crate::ledger::state::counts::SampleCounts;
 use crate::runtime::metrics::AnswerClass;
 use crate::upstream::loss_list::Loss;
 
@@ -40,10 +42,12 @@ pub fn document(state: &AdminState) -> String {
     };
     let summary = Summary { own: &overview.report(state), others: &others };
     let (mut verdict, mut wrong) = (summary.verdict(), summary.faults(faults::texts(faults)));
+    let notes = rows.iter().filter_map(|(group, _)| group_faults::notes(group));
+    let mut notes = Vec::from_iter(notes.take(FAULTS_SHOWN_MAX).map(|it| plain(&it).into_owned()));
     if rows.iter().all(|(group, _)| group.name == GroupName::default()) {
         verdict["text"] =
             without_default_group(verdict["text"].as_str().unwrap_or_default()).into();
-        wrong.iter_mut().for_each(|text| *text = without_default_group(text));
+        wrong.iter_mut().chain(&mut notes).for_each(|text| *text = without_default_group(text));
     }
     let cores = state.cores.iter().map(|core| {
         json!({
@@ -67,6 +71,7 @@ pub fn document(state: &AdminState) -> String {
         "ready": state.unready_reasons().is_empty(),
         "verdict": verdict,
         "wrong": wrong,
+        "notes": notes,
         "missing": summary.missing(losses, now),
         "samples": summary.samples(),
         "filled": summary.filled(),

@@ -1,4 +1,4 @@
-//! The top of the status page: whether anything is missing, what is wrong, and what the proxy has saved and filled in.
+//! The top of the status page: whether a loss is known, what is wrong, and what the proxy has saved and filled in.
 //!
 //! The summary covers the whole cluster. The page and the terminal show its sentences unchanged.
 
@@ -15,6 +15,10 @@ use crate::upstream::loss_list::{Loss, LossCause};
 
 /// Older losses stay in the list, but are not counted in the headline.
 const LOSS_SUMMARY_WINDOW: Millis = Millis(24 * 3_600_000);
+
+/// The limits of what the headline can know.
+const SCOPE: &str = "Not covered: what no replica has sent here, and what the storage loses later. \
+                     `highlander verify` checks the storage.";
 
 /// Combines the reports of all nodes into the headlines at the top of the status page.
 pub struct Summary<'s> {
@@ -69,8 +73,9 @@ impl Summary<'_> {
     /// Returns the headline: whether any samples are missing, and how many.
     pub fn missing(&self, losses: &[Loss], now: UnixMillis) -> Value {
         let is_recent = |it: &&Loss| now < it.noted.unwrap_or(it.to).after(LOSS_SUMMARY_WINDOW);
+        let open = losses.iter().filter(is_recent).filter(|it| it.acknowledged.is_none());
         let (silences, lost): (Vec<&Loss>, Vec<&Loss>) =
-            losses.iter().filter(is_recent).partition(|it| it.cause == LossCause::Silence);
+            open.partition(|it| it.cause == LossCause::Silence);
         let sum = |of: fn(&Loss) -> u64| lost.iter().map(|it| of(it)).fold(0, u64::saturating_add);
         let (samples, requests) = (sum(|it| it.samples), sum(|it| it.requests));
         let (severity, text) = match lost.first() {
@@ -91,18 +96,23 @@ impl Summary<'_> {
                 (Severity::Missing, "Samples may be missing: no source of a group pushes".into())
             }
             None if self.is_true_on_any_node("waiting") => {
-                (Severity::Wrong, "Nothing is lost, but samples wait for an endpoint".into())
+                (Severity::Wrong, "No loss is known, but samples wait for an endpoint".into())
             }
-            None if !silences.is_empty() => (
-                Severity::Note,
-                "Nothing is missing that a source has pushed, but for a while none did".into(),
-            ),
+            None if !silences.is_empty() => {
+                (Severity::Note, "No loss is known, but for a while no source pushed".into())
+            }
+            None if losses.iter().any(|it| is_recent(&it)) => {
+                (Severity::Well, "No loss is known but those that are acknowledged".into())
+            }
             None if !losses.is_empty() => {
-                (Severity::Well, "Nothing is missing from the last 24 hours".into())
+                (Severity::Well, "No loss is known from the last 24 hours".into())
             }
-            None => (Severity::Well, "Nothing is missing".into()),
+            None => (Severity::Well, "No loss is known".into()),
         };
-        json!({ "severity": severity.name(), "text": text, "samples": samples, "requests": requests })
+        json!({
+            "severity": severity.name(), "text": text, "samples": samples, "requests": requests,
+            "present": severity == Severity::Missing, "scope": SCOPE,
+        })
     }
 
     /// Returns the cluster's counts of received and stored samples, and the share that
@@ -115,8 +125,16 @@ impl Summary<'_> {
         let text = match received {
             0 => "No samples are counted yet: that begins when a group has two sources.".to_owned(),
             _ => {
-                let (received, stored) = (counted(received, "sample"), grouped(stored));
-                format!("{received} received, {stored} {verb}: {:.0}% saved.", saved * 100.0)
+                let end = match received.saturating_sub(stored.saturating_add(covered)) {
+                    // A saving is no news beside a loss of one sample in a hundred.
+                    missed if missed > received / 100 => format!(", {} missed", grouped(missed)),
+                    _ => format!(": {:.0}% saved", saved * 100.0),
+                };
+                format!(
+                    "{} received, {} {verb}{end}.",
+                    counted(received, "sample"),
+                    grouped(stored)
+                )
             }
         };
         json!({ "received": received, "stored": stored, "saved": saved, "text": text })
@@ -131,11 +149,11 @@ impl Summary<'_> {
         let text = match (scrapes, targets) {
             (0, _) => "No standby has had to fill in a scrape.".to_owned(),
             (_, 0) => format!(
-                "Only a standby had {}, of targets that have ended.",
+                "A standby has filled in {}, of targets that have ended.",
                 counted(scrapes, "scrape")
             ),
             _ => format!(
-                "Only a standby had {}, of {}.",
+                "A standby has filled in {}, of {}.",
                 counted(scrapes, "scrape"),
                 counted(targets, "target")
             ),
@@ -146,14 +164,15 @@ impl Summary<'_> {
 
 /// Words the amount of lost data as the start of a sentence, as in "Up to 12 samples are".
 fn describe_loss_amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
-    use LossCause::{Denied, Refused, Rejected, Throttled};
+    use LossCause::{Denied, Refused, Rejected, Throttled, TurnedAway};
     if samples == 0 && requests == 0 {
         return "An unknown number of samples are".into();
     }
     // The count is an upper bound if the storage may have kept part of a request, or a replica may
     // have filled in.
-    let is_bound =
-        lost.iter().any(|it| matches!(it.cause, Rejected | Denied | Throttled | Refused));
+    let is_bound = lost
+        .iter()
+        .any(|it| matches!(it.cause, Rejected | Denied | Throttled | TurnedAway | Refused));
     let parts =
         [(samples, "sample"), (requests, "request")].into_iter().filter(|(count, _)| *count > 0);
     let parts: Vec<String> = parts.map(|(count, unit)| counted(count, unit)).collect();
@@ -167,10 +186,19 @@ mod tests {
 
     #[test]
     fn samples_are_not_called_stored_while_another_node_is_a_trial() {
-        let others =
-            &[(([10, 0, 0, 1], 1).into(), json!({ "trial": true, "received": 2, "stored": 1 }))];
+        let others = &[(
+            ([10, 0, 0, 1], 1).into(),
+            json!({ "trial": true, "received": 2, "stored": 1, "covered": 1 }),
+        )];
         let samples = Summary { own: &json!({ "trial": false }), others }.samples();
-        assert_eq!(samples["text"], "2 samples received, 1 would be stored: 0% saved.");
+        assert_eq!(samples["text"], "2 samples received, 1 would be stored: 50% saved.");
+    }
+
+    #[test]
+    fn nothing_is_called_saved_while_samples_are_missed() {
+        let samples =
+            Summary { own: &json!({ "received": 2, "covered": 1 }), others: &[] }.samples();
+        assert_eq!(samples["text"], "2 samples received, 0 stored, 1 missed.");
     }
 
     #[test]
@@ -185,11 +213,11 @@ mod tests {
             Summary { own: &json!({}), others }.missing(losses, now)["text"].clone()
         };
         let cases = [
-            (vec![], json!({}), "Nothing is missing"),
+            (vec![], json!({}), "No loss is known"),
             (
                 vec![],
                 json!({ "waiting": true }),
-                "Nothing is lost, but samples wait for an endpoint",
+                "No loss is known, but samples wait for an endpoint",
             ),
             (
                 vec![],
@@ -199,7 +227,7 @@ mod tests {
             (
                 vec![loss(LossCause::Late, 5, 25)],
                 json!({}),
-                "Nothing is missing from the last 24 hours",
+                "No loss is known from the last 24 hours",
             ),
             (
                 vec![loss(LossCause::Late, 1, 2)],

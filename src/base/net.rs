@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_network_is_refused_and_bits_behind_it_are_told() {
+    fn what_is_no_network_is_refused_and_bits_behind_it_are_reported() {
         let texts = [
             "",
             "10.0.0",

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_duration_of_two_meanings_is_told_with_both() {
+    fn a_duration_of_two_meanings_is_reported_with_both() {
         let cases = [
             ("5", "has no unit: it can be 5s or 5ms"),
             ("1m30", "has no unit: it can be 30s or 30ms"),

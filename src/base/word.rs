@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_is_forgiven_with_a_word() {
+    fn a_slip_is_forgiven_with_a_warning() {
         let known = ["health_tick", "health_expiry", "url"];
         assert_eq!(nearest("healt_expriy", &known), None);
         assert_eq!(nearest("healt_expiry", &known), Some("health_expiry"));

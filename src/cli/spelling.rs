@@ -176,11 +176,31 @@ impl<'t> TypedFlag<'t> {
     }
 }
 
-/// Returns the flag that was meant by an unknown one.
-pub fn suggested_flag(typed: &str, program: &CommandInfoWithArgs) -> Option<&'static str> {
-    let commands = program.commands.iter().flat_map(|command| command.command.flags);
-    let known: Vec<&str> = program.flags.iter().chain(commands).map(|flag| flag.long).collect();
-    nearest(&typed.to_lowercase().replace(['_', '.'], "-"), &known).filter(|_| typed.len() > 4)
+/// Returns advice on a flag that the `command`, or else the program itself, does not know.
+pub fn advice_on_flag(
+    typed: &str,
+    command: Option<&str>,
+    program: &CommandInfoWithArgs,
+) -> Option<String> {
+    let plain = typed.to_lowercase().replace(['_', '.'], "-");
+    let own = program.commands.iter().find(|it| Some(it.name) == command);
+    let known =
+        Vec::from_iter(own.map_or(program.flags, |it| it.command.flags).iter().map(|it| it.long));
+    let has = |flags: &[FlagInfo<'_>]| flags.iter().any(|it| it.long == plain);
+    let owners = Vec::from_iter(
+        program.commands.iter().filter(|it| has(it.command.flags)).map(|it| it.name),
+    );
+    match own {
+        _ if !owners.is_empty() => {
+            Some(format!("it is a flag of {}, and stands behind that word", owners.join(" or ")))
+        }
+        Some(own) if has(program.flags) => {
+            Some(format!("it is the server's flag, and can stand only before {}", own.name))
+        }
+        _ => nearest(&plain, &known)
+            .filter(|_| typed.len() > 4)
+            .map(|near| format!("did you mean {near}?")),
+    }
 }
 
 #[cfg(test)]
@@ -231,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn two_meanings_are_both_told_and_no_value_is() {
+    fn two_meanings_are_both_reported_and_no_value_is() {
         let cases = [
             ("-v", "-v can be --version or --log-level debug"),
             ("--web.listen-address=geheim", "--web.listen-address can be --listen or --admin"),
@@ -244,10 +264,29 @@ mod tests {
             let error = plain(typed).expect_err(typed);
             assert!(error.starts_with(expected) && !error.contains("geheim"), "{typed}: {error}");
         }
-        let program = Cli::get_args_info();
-        assert_eq!(
-            (suggested_flag("--lisen", &program), suggested_flag("--nonsense", &program)),
-            (Some("--listen"), None)
-        );
+    }
+
+    #[test]
+    fn advice_names_a_flag_of_the_command_or_the_command_of_the_flag() {
+        let advice = |typed, command| advice_on_flag(typed, command, &Cli::get_args_info());
+        let cases = [
+            ("--lisen", None, Some("did you mean --listen?")),
+            ("--nonsense", None, None),
+            ("--jsn", Some("status"), Some("did you mean --json?")),
+            ("--jsn", Some("check"), None),
+            (
+                "--json",
+                Some("ctl"),
+                Some("it is a flag of status or verify, and stands behind that word"),
+            ),
+            (
+                "--cores",
+                Some("check"),
+                Some("it is the server's flag, and can stand only before check"),
+            ),
+        ];
+        for (typed, command, expected) in cases {
+            assert_eq!(advice(typed, command).as_deref(), expected, "{typed}");
+        }
     }
 }

@@ -20,6 +20,10 @@ pub struct ClusterHandle {
     addresses: ArcSwap<Vec<NodeAddresses>>,
     /// Groups that operators want other nodes to lead.
     lead_transfers: ArrayQueue<GroupName>,
+    /// An operator has asked this node to give up all groups.
+    is_drained: AtomicBool,
+    /// No request waits for an endpoint, or in a queue.
+    is_delivering: AtomicBool,
     /// Chunks of this node's status for the other nodes. Dropped when full, since they are resent.
     pub own_reports: ArrayQueue<Vec<u8>>,
     /// Chunks of the other nodes' status, each with the node's gossip address.
@@ -28,10 +32,12 @@ pub struct ClusterHandle {
 
 impl Default for ClusterHandle {
     fn default() -> ClusterHandle {
-        let (settled, others, addresses) = Default::default();
+        let (settled, others, addresses, is_drained, is_delivering) = Default::default();
         ClusterHandle {
             settled,
             addresses,
+            is_drained,
+            is_delivering,
             other_nodes: others,
             lead_transfers: ArrayQueue::new(LEAD_TRANSFERS_MAX),
             own_reports: ArrayQueue::new(REPORTS_WAITING_MAX),
@@ -72,6 +78,24 @@ impl ClusterHandle {
     /// Takes the next group that another node is to lead. Called by the cluster thread.
     pub fn next_lead_transfer(&self) -> Option<GroupName> {
         self.lead_transfers.pop()
+    }
+
+    /// Keeps groups from being spread to this node, until it is restarted.
+    pub fn drain(&self) {
+        // Relaxed: the flags guard no other data.
+        self.is_drained.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_drained(&self) -> bool {
+        self.is_drained.load(Ordering::Relaxed)
+    }
+
+    pub fn set_delivering(&self, is_delivering: bool) {
+        self.is_delivering.store(is_delivering, Ordering::Relaxed);
+    }
+
+    pub fn is_delivering(&self) -> bool {
+        self.is_delivering.load(Ordering::Relaxed)
     }
 
     /// Publishes this node's readiness and the other live nodes. Only the gossip thread calls this.

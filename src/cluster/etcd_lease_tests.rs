@@ -211,7 +211,7 @@ fn a_key_that_became_ours_late_and_is_not_wanted_any_more_is_given_back() {
 }
 
 #[test]
-fn trouble_is_told_once_and_its_end_when_a_whole_round_is_through() {
+fn an_outage_is_reported_once_and_its_end_when_a_whole_round_is_through() {
     let mut lease = leased(&[A]);
     for now in [1_100, 1_400, 1_700] {
         assert_eq!(lease.poll(Millis(now)), LeaseStep::ReadKeys);

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn tenant_and_group_are_told_apart_and_a_key_never_changes() {
+    fn tenant_and_group_are_distinguished_and_a_key_never_changes() {
         assert_ne!(GroupKey::of(&group("ab", "c")), GroupKey::of(&group("a", "bc")));
         // Nodes of different versions must agree.
         assert_eq!(GroupKey::of(&group("", "")), GroupKey(KEY_OF_NOTHING));

@@ -126,7 +126,7 @@ fn when_the_leader_dies_the_first_of_the_living_goes_on_from_how_the_group_stood
 }
 
 #[test]
-fn the_progress_that_a_dead_leader_has_told_is_known_to_the_next_but_not_that_of_one_before() {
+fn the_progress_that_a_dead_leader_has_reported_is_known_to_the_next_but_not_that_of_one_before() {
     let name = group_of(1);
     let key = GroupKey::of(&name);
     let mut next = one(1, 3, LeaseRequirement::NotRequired);
@@ -231,7 +231,7 @@ fn the_next_one_waits_anew_when_the_first_has_just_settled() {
 }
 
 #[test]
-fn of_two_leaders_the_one_with_the_higher_term_stays_and_the_other_is_told() {
+fn of_two_leaders_the_one_with_the_higher_term_stays_and_the_other_is_notified() {
     let name = group_of(1);
     let mut one = one(1, 3, LeaseRequirement::NotRequired);
     one.on_group_added(&name, NOW);
@@ -475,7 +475,7 @@ fn a_leader_that_goes_on_cut_off_gives_way_to_the_one_who_took_the_group_meanwhi
 }
 
 #[test]
-fn what_changes_is_told_soon_and_everything_now_and_then() {
+fn what_changes_is_reported_soon_and_everything_now_and_then() {
     let name = group_of(1);
     let mut one = one(1, 3, LeaseRequirement::NotRequired);
     one.on_group_added(&name, NOW);

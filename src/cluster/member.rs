@@ -23,6 +23,7 @@ use crate::cluster::message::{
 use crate::cluster::node::{Node, NodeAddresses};
 use crate::cluster::replay_protection::ReplayProtection;
 use crate::cluster::settling::Settling;
+use crate::cluster::spreading::Spreading;
 use crate::cluster::swim::{MembershipChange, OutgoingDatagram, Swim};
 use crate::election::group_view::Peer;
 use crate::election::source::GroupName;
@@ -100,6 +101,7 @@ pub struct ClusterMember {
     majority_promises: Option<HeldPromises>,
     /// Set while this node is still collecting the groups' statuses from its peers.
     settling: Option<Settling>,
+    spreading: Spreading,
     last_tick_at: Millis,
     next_lease_request: Millis,
     next_gossip: Millis,
@@ -142,6 +144,7 @@ impl ClusterMember {
             promises: LeasePromises::new(now),
             majority_promises,
             settling: None,
+            spreading: Spreading::default(),
             last_tick_at: now,
             next_lease_request: now,
             next_gossip: now,
@@ -225,6 +228,10 @@ impl ClusterMember {
             ClusterMessage::HeardSources(from, sources) => self.heard_sources.push((from, sources)),
             ClusterMessage::Report(from, bytes) => self.reports.push((from, bytes)),
             ClusterMessage::Settled(from) => self.leadership.on_settled(from, now),
+            ClusterMessage::HasRoom(from, declined) => {
+                self.spreading.on_room(from, declined, now);
+                self.spreading.on_members(&self.others);
+            }
             ClusterMessage::Addresses(from, addresses) => {
                 self.addresses.insert(from, addresses);
                 self.addresses.retain(|node, _| self.others.contains(node));
@@ -318,6 +325,9 @@ impl ClusterMember {
             self.earlier_nodes.on_members(&self.others, now);
             self.broadcast(&ClusterMessage::ReadsUrlTenants(self.me));
             self.broadcast(&ClusterMessage::AcceptsTransfers(self.me, self.settings.listen));
+            if let Some(declined) = self.spreading.room(now) {
+                self.broadcast(&ClusterMessage::HasRoom(self.me, declined));
+            }
             let marks: Vec<(GroupKey, UnixMillis)> = self.leadership.low_marks().collect();
             for some in marks.chunks(KEYS_PER_MESSAGE_MAX) {
                 self.broadcast(&ClusterMessage::LowMarks(self.me, some.to_vec()));
@@ -404,6 +414,14 @@ impl ClusterMember {
     /// about a leader go through the member, which carries out their effects at once.
     pub fn leadership_mut(&mut self) -> &mut Leadership {
         &mut self.leadership
+    }
+
+    pub fn spreading(&self) -> &Spreading {
+        &self.spreading
+    }
+
+    pub fn spreading_mut(&mut self) -> &mut Spreading {
+        &mut self.spreading
     }
 
     /// Announces that this node accepts journal copies. Call periodically.

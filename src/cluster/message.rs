@@ -71,6 +71,8 @@ pub enum ClusterMessage {
     Settled(Node),
     /// A chunk of the sender's status for other nodes' status pages. Opaque to the cluster code.
     Report(Node, Vec<u8>),
+    /// The sender has [room](crate::cluster::spreading) for any group but these.
+    HasRoom(Node, Vec<GroupKey>),
 }
 
 /// Whether a status reply is followed by further pages.
@@ -190,6 +192,10 @@ impl ClusterMessage {
                 });
             }
             ClusterMessage::Settled(from) => put_head(18, from, buf),
+            ClusterMessage::HasRoom(from, declined) => {
+                put_head(20, from, buf);
+                put_list(declined, buf, |key, buf| buf.put_u64(key.0));
+            }
             ClusterMessage::Report(from, bytes) => {
                 put_head(19, from, buf);
                 buf.put_u16(list_length(bytes.len()));
@@ -272,6 +278,10 @@ impl ClusterMessage {
             19 => {
                 let from = read_node(buf)?;
                 ClusterMessage::Report(from, read_list(buf, |buf| read_u8(buf))?)
+            }
+            20 => {
+                let from = read_node(buf)?;
+                ClusterMessage::HasRoom(from, read_list(buf, |buf| read_u64(buf).map(GroupKey))?)
             }
             _ => return Err(CodecError::Unknown),
         };
@@ -449,6 +459,7 @@ mod tests {
             ClusterMessage::Seat(node, GroupKey(1), seat(3, 2)),
             ClusterMessage::ReadsUrlTenants(node),
             ClusterMessage::Settled(node),
+            ClusterMessage::HasRoom(node, vec![GroupKey(5); KEYS_PER_MESSAGE_MAX]),
             ClusterMessage::AcceptsTransfers(node, address),
             ClusterMessage::HeardSources(
                 node,
@@ -469,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seat_is_told_with_as_many_sources_as_there_is_room_for() {
+    fn a_seat_is_reported_with_as_many_sources_as_there_is_room_for() {
         let node = status(0, None).leader;
         for (name_bytes, sources, fitting) in [(10, 3, 3), (100, 300, 8), (NAME_BYTES_MAX, 9, 1)] {
             let encoded =

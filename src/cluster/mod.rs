@@ -18,4 +18,5 @@ pub mod node;
 pub mod relay_token;
 pub mod replay_protection;
 pub mod settling;
+pub mod spreading;
 pub mod swim;

@@ -102,7 +102,7 @@ impl Settling {
     }
 
     /// Returns whether settling is over: all peers have replied in full and are live members, or
-    /// one has replied and the others have had enough time, or the timeout has passed. A reply
+    /// one is and the others have had enough time, or the timeout has passed. A reply
     /// alone is not enough, because two nodes that do not see each other as members would lead the
     /// same groups.
     pub fn is_over(&self, is_alive: impl Fn(SocketAddr) -> bool, now: Millis) -> bool {
@@ -112,6 +112,7 @@ impl Settling {
         let has_waited = now >= self.wait_until;
         let is_answered = (self.unresolved_peers == 0 && self.peers.iter().all(is_done))
             || self.first_full_reply_at.is_some_and(|at| now.since(at) >= SETTLE_GRACE)
+                && self.peers.iter().any(is_done)
             || now.since(self.since) >= self.wait_max;
         has_waited && is_answered
     }
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn each_is_asked_page_by_page_until_it_has_told_all() {
+    fn each_is_asked_page_by_page_until_it_has_sent_all() {
         let mut settle = Settling::new(Millis(1), TIMEOUT);
         settle.add_peer(node(1));
         settle.add_peer(node(2));
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_come_until_some_time_is_waited_for_whatever_is_told() {
+    fn what_may_come_until_some_time_is_waited_for_whatever_is_reported() {
         let mut settle = Settling::new(Millis(1), TIMEOUT).wait_until(Millis(901));
         settle.add_peer(node(1));
         settle.on_status_reply(node(1), None, None, MoreFollows::No, Millis(10));
@@ -186,5 +187,6 @@ mod tests {
         settle.on_status_reply(node(1), None, None, MoreFollows::No, Millis(100));
         assert!(!settle.is_over(|_| true, Millis(99).after(SETTLE_GRACE)));
         assert!(settle.is_over(|_| true, Millis(100).after(SETTLE_GRACE)));
+        assert!(!settle.is_over(|_| false, Millis(100).after(SETTLE_GRACE)), "no member yet");
     }
 }

@@ -257,7 +257,7 @@ fn ten_nodes_cost_each_less_than_ten_kilobytes_a_second() {
 }
 
 #[test]
-fn a_change_is_told_once() {
+fn a_change_is_reported_once() {
     let mut net = SimulatedNetwork::whole(1, 2);
     let other = net.nodes[1].as_ref().expect("it lives").me();
     let changes =

@@ -72,6 +72,10 @@ pub fn cluster(cli: &Cli, faults: &mut Faults) -> Option<Cluster> {
     }
     let bind = bind(cli.cluster_bind.as_deref().unwrap_or("0.0.0.0"), faults);
     let peers = peers(&cli.cluster_connect.join(","), faults);
+    let is_ipv6 = |(host, _): &(String, u16)| host.contains(':');
+    if bind.is_ipv4() && !peers.is_empty() && peers.iter().all(is_ipv6) {
+        faults.add("--cluster-bind", "is IPv4, and all peers are IPv6: bind [::]");
+    }
     let name = cli.cluster_name.clone().unwrap_or_else(|| "highlander".to_owned());
     if name.len() > 64 || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
         faults.add("--cluster-name", "is not up to 64 visible ASCII characters");
@@ -205,9 +209,17 @@ fn advertise(
     if !bind.ip().is_unspecified() {
         return bind;
     }
-    let of_peers = peers.iter().find_map(|(host, port)| local_ip_towards(host, *port));
-    // Nothing is sent: connecting a datagram socket only picks the local address.
-    match of_peers.or_else(|| local_ip_towards("192.0.2.1", PORT)) {
+    let towards = |host: &str, port| {
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let mut all = Vec::from_iter((host, port).to_socket_addrs().ok()?);
+        // A socket that is bound to `[::]` speaks both families. IPv4 comes first.
+        all.retain(|it| it.is_ipv4() || bind.is_ipv6());
+        all.sort_by_key(SocketAddr::is_ipv6);
+        all.into_iter().find_map(local_ip_towards)
+    };
+    let of_peers = peers.iter().find_map(|(host, port)| towards(host, *port));
+    match of_peers.or_else(|| ["192.0.2.1", "2001:db8::1"].iter().find_map(|it| towards(it, PORT)))
+    {
         Some(ip) => SocketAddr::new(ip, bind.port()),
         None => {
             let why = "needs --cluster-advertise: there is no way to any peer yet";
@@ -217,9 +229,12 @@ fn advertise(
     }
 }
 
-/// Returns the local IPv4 address that the kernel would use to reach this host.
-fn local_ip_towards(host: &str, port: u16) -> Option<IpAddr> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect((host, port)).ok()?;
+/// Returns the local address that the kernel would use to reach this one.
+fn local_ip_towards(to: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    // Nothing is sent: connecting a datagram socket only picks the local address.
+    socket.connect(to).ok()?;
     Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())
 }

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_told_as_keys_but_for_those_in_what_was_written() {
+    fn flags_are_named_as_keys_but_for_those_in_what_was_written() {
         let cases = [
             ("needs --a-b or --c", "needs a_b or c"),
             ("'a --b-c' is none: use --d-e", "'a --b-c' is none: use d_e"),

@@ -129,6 +129,7 @@ fn sigv4(section: &Section<'_>, faults: &mut Faults) -> Aws {
 fn oauth2(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Option<IssuerSetting> {
     let keys = [
         "client_id",
+        "client_id_file",
         "client_secret",
         "client_secret_file",
         "grant_type",
@@ -141,7 +142,13 @@ fn oauth2(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Opt
     if section.optional("grant_type", faults).is_some_and(|it| it != "client_credentials") {
         section.fault("grant_type", NO_JWT, faults);
     }
-    let client_id = section.required("client_id", faults);
+    let client_id = match section.has("client_id_file") {
+        true => named
+            .secret(section, ["client_id", "client_id_file"], faults)
+            .map(|it| it.0)
+            .unwrap_or_default(),
+        false => section.required("client_id", faults),
+    };
     let client_secret = match section.optional("client_secret_file", faults) {
         Some(_) if section.has("client_secret") => {
             section.fault("client_secret_file", "excludes client_secret: give one of them", faults);

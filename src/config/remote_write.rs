@@ -47,7 +47,6 @@ const SENDER_ONLY_KEYS: &[&str] = &[
     "send_exemplars",
     "send_native_histograms",
     "failed_request_logging",
-    "round_robin_dns",
 ];
 
 /// Keys that are accepted only with values that have no effect here.
@@ -56,6 +55,7 @@ const WITHOUT_EFFECT: &[(&str, &[&str])] = &[
     ("convert_nhcb_to_classic", &["false"]),
     // Servers that speak HTTP/2 speak HTTP/1.1 too.
     ("enable_http2", &["true", "false"]),
+    ("round_robin_dns", &["true", "false"]),
 ];
 
 /// Prometheus' keys of a `remote_write` entry that are rejected, with their error messages.
@@ -155,6 +155,18 @@ fn endpoint(
 
 /// Warns about keys that are ignored because they only concern the sending Prometheus.
 fn warn_of_senders_keys(section: &Section<'_>, faults: &mut Faults) {
+    if let Some((key, _)) = section
+        .pair("round_robin_dns")
+        .filter(|_| section.is_true("round_robin_dns", &mut Faults::default()))
+    {
+        let path = section.path("round_robin_dns");
+        faults.warn_at(
+            key.line,
+            format_args!(
+                "{path}: no effect here; a new connection goes to the first address that accepts it"
+            ),
+        );
+    }
     let given: Vec<_> =
         SENDER_ONLY_KEYS.iter().filter_map(|key| Some((*key, section.pair(key)?.0.line))).collect();
     let Some((first, line)) = given.iter().min_by_key(|(_, line)| line) else { return };

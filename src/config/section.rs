@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_key_that_holds_its_value_only_the_key_is_told() {
+    fn of_a_key_that_holds_its_value_only_the_key_is_reported() {
         let cases = [
             ("{a: {password:geheim}}", "f:1: a.password: has no space behind its ':'"),
             ("{a: {'password: geheim'}}", "f:1: a.password: is one text with its value: "),

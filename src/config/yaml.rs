@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_without_its_colon_is_told_with_its_own_line() {
+    fn a_key_without_its_colon_is_reported_with_its_own_line() {
         let cases = [
             ("a 1\nb: 2\n", 1),
             ("a:1\n\n# c\nb: 2\n", 1),

@@ -53,6 +53,22 @@ impl AdminTarget<'_> {
         Ok(AdminAnswer { status: response.status, body })
     }
 
+    /// Returns a warning for each flag that has no effect without another.
+    pub fn idle_flags(&self) -> impl Iterator<Item = &'static str> {
+        let has_tls_files = self.ca_file.is_some() || self.certificate.is_some();
+        let all = [
+            (
+                self.password_file.is_some() && self.user.is_none(),
+                "--password-file has no effect without --user",
+            ),
+            (
+                has_tls_files && !self.admin.starts_with("https://"),
+                "--ca-file and --cert-file have no effect unless --admin begins with https://",
+            ),
+        ];
+        all.into_iter().filter(|(is_idle, _)| *is_idle).map(|(_, warning)| warning)
+    }
+
     fn authorization(&self) -> io::Result<Option<String>> {
         let Some(user) = self.user else { return Ok(None) };
         let password = match self.password_file {

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::admin::state::list;
+use crate::admin::state::{json_text, list};
 use crate::base::limits::{LEDGER_TRANSFER_TIMEOUT, MESSAGE_BYTES_MAX, OPERATOR_REQUEST_TIMEOUT};
 use crate::base::text::{plain, shortened};
-use crate::cli::{AdminTarget, Ctl};
+use crate::cli::{AdminTarget, Ctl, Status};
 use client::{AdminAnswer, AdminMethod};
 
 /// Interval at which the status is polled while an action is in progress.
@@ -29,12 +29,18 @@ const LEADER_WAIT_MAX: Duration = Duration::from_millis(LEDGER_TRANSFER_TIMEOUT.
 const USAGE: u8 = 2;
 
 /// Prints the status of a node. Fails if the node is not ready.
-pub fn status(node: &AdminTarget<'_>) -> ExitCode {
+pub fn status(options: &Status) -> ExitCode {
+    let render = if options.json { json_text } else { table::status_text };
+    options.admin_target().map_or_else(misused, |node| print_status(&node, render))
+}
+
+fn print_status(node: &AdminTarget<'_>, render: fn(&Value) -> String) -> ExitCode {
+    node.idle_flags().for_each(print_error);
     let document = match fetch_status(node) {
         Ok(document) => document,
         Err(why) => return fail(&why),
     };
-    print!("{}", table::status_text(&document));
+    print!("{}", render(&document));
     match document["ready"] {
         Value::Bool(true) => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
@@ -43,22 +49,34 @@ pub fn status(node: &AdminTarget<'_>) -> ExitCode {
 
 /// Sends an action to a node, and waits until it is done.
 pub fn ctl(options: &Ctl) -> ExitCode {
-    let node = options.admin_target();
+    let node = match options.admin_target() {
+        Ok(node) => node,
+        Err(why) => return misused(why),
+    };
+    if (options.act.as_str(), &options.series) == ("status", &None) {
+        if target(options).contains('?') {
+            print_error("status shows all groups and sources, whichever are named");
+        }
+        return print_status(&node, table::status_text);
+    }
+    node.idle_flags().for_each(print_error);
     match (options.act.as_str(), &options.series) {
-        ("status", None) => return status(&node),
         ("explain", Some(_)) => return explain(options, &node),
         ("explain", None) => {
             return misused(
                 r#"name a series, as in: ctl explain 'up{job="node",instance="host9:9100"}'"#,
             );
         }
-        ("promote" | "pin" | "unpin" | "drain" | "handover" | "reload" | "skip", None) => {}
+        (
+            "promote" | "pin" | "unpin" | "drain" | "handover" | "reload" | "skip" | "acknowledge",
+            None,
+        ) => {}
         (_, Some(_)) => {
             return misused("only explain takes a second word; name a source with --source");
         }
         (other, None) => {
             return misused(&format!(
-                "'{other}' is none of promote, pin, unpin, drain, handover, reload and skip, nor status or explain"
+                "'{other}' is none of promote, pin, unpin, drain, handover, reload, skip and acknowledge, nor status or explain"
             ));
         }
     }

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde_json::Value;
 
 use crate::admin::state::list;
-use crate::base::text::plain;
+use crate::base::text::{counted, plain};
 use crate::base::time::Millis;
 
 const HANDOVERS_SHOWN: usize = 10;
@@ -19,8 +19,16 @@ const TIMELINE_SYMBOLS: &str = " .=+?x";
 pub fn status_text(document: &Value) -> String {
     let (mut out, now) = (String::new(), &document["now"]);
     let up = seconds(&document["up"]);
-    // Older releases don't send this field.
-    document["missing"]["text"].as_str().iter().for_each(|it| _ = writeln!(out, "{}", plain(it)));
+    let line = |key: &str, out: &mut String| {
+        // Older releases don't send these fields.
+        document["missing"][key].as_str().iter().for_each(|it| _ = writeln!(out, "{}", plain(it)));
+    };
+    // A present fault stands above a past loss.
+    let is_loss_first = document["missing"]["present"] == true
+        || document["verdict"]["severity"].as_str().is_none_or(|it| it == "well");
+    if is_loss_first {
+        line("text", &mut out);
+    }
     match (&document["verdict"]["text"], list(&document["wrong"])) {
         // A node of an earlier release has no verdict.
         (Value::Null, []) => out.push_str("all is well\n"),
@@ -28,6 +36,11 @@ pub fn status_text(document: &Value) -> String {
         (verdict, _) => _ = writeln!(out, "{}", text(verdict)),
     }
     list(&document["wrong"]).iter().for_each(|it| _ = writeln!(out, "wrong: {}", text(it)));
+    if !is_loss_first {
+        line("text", &mut out);
+    }
+    line("scope", &mut out);
+    list(&document["notes"]).iter().for_each(|it| _ = writeln!(out, "note: {}", text(it)));
     for node in list(&document["cluster"]["unreported"]) {
         let _ = writeln!(
             out,
@@ -161,10 +174,12 @@ fn losses(losses: &[Value], now: &Value, out: &mut String) {
             text(&it["cause"]),
             since(now, &it["from"])
         );
-        for unit in ["samples", "requests"].into_iter().filter(|unit| it[unit] != 0) {
-            let _ = write!(out, ", {} {unit}", it[unit]);
+        for (key, unit) in [("samples", "sample"), ("requests", "request")] {
+            let amount = it[key].as_u64().filter(|it| *it > 0);
+            amount.iter().for_each(|amount| _ = write!(out, ", {}", counted(*amount, unit)));
         }
         it["node"].as_str().iter().for_each(|node| _ = write!(out, ", on node {}", plain(node)));
+        it["acknowledged"].as_i64().iter().for_each(|_| out.push_str(", acknowledged"));
         let _ = writeln!(out, "\n    {}", text(&it["words"]));
         list(&it["examples"]).iter().for_each(|it| _ = writeln!(out, "    such as {}", text(it)));
     }
@@ -192,7 +207,11 @@ fn endpoints(endpoints: &[Value], out: &mut String) {
         let addresses: Vec<String> = list(&endpoint["addresses"]).iter().map(text).collect();
         let queue = match &endpoint["queue"] {
             Value::Null => "direct".to_owned(),
-            queue => format!("{} requests, {}", text(&queue["requests"]), bytes(&queue["bytes"])),
+            queue => format!(
+                "{}, {}",
+                counted(queue["requests"].as_u64().unwrap_or(0), "request"),
+                bytes(&queue["bytes"])
+            ),
         };
         let queue = if endpoint["removed"] == true { queue + ", removed" } else { queue };
         let said = endpoint["said"].as_object().into_iter().flatten();
@@ -289,12 +308,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_is_told_in_columns_and_nothing_in_it_moves_the_terminal() {
+    fn a_status_is_reported_in_columns_and_nothing_in_it_moves_the_terminal() {
         let document = json!({
             "version": "1", "now": 100_000, "up": 3_600_000, "ready": true, "wrong": [],
             "verdict": { "severity": "well", "text": "all is well" }, "trial": true,
-            "missing": { "text": "Nothing is missing" }, "samples": { "text": "8 samples received." },
-            "filled": { "text": "Only a standby had 2 scrapes.",
+            "missing": { "text": "No loss is known" }, "samples": { "text": "8 samples received." },
+            "filled": { "text": "A standby has filled in 2 scrapes.",
                 "most": [{ "tenant": "", "group": "", "name": "node / h:9100", "scrapes": 2, "last": 95_000 }] },
             "losses": [{ "tenant": "", "group": "g", "cause": "rejected", "from": 10_000, "to": 20_000,
                 "samples": 5, "requests": 0, "words": "endpoint 'e' answers 400: \u{202e}", "examples": ["{a=\"b\"}"] }],
@@ -319,13 +338,13 @@ mod tests {
             "cluster": { "settled": true, "others": [] },
         });
         let expected = "\
-Nothing is missing
+No loss is known
 all is well
 
 highlander 1, up for 1h0m0s
 This is a trial: nothing is stored.
 8 samples received.
-Only a standby had 2 scrapes.
+A standby has filled in 2 scrapes.
   target         group              scrapes  last
   node / h:9100  the default group  2        5.0s ago
 

@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn patience_is_bounded_and_a_long_silence_is_forgotten() {
+    fn the_timeout_is_bounded_and_a_long_silence_is_forgotten() {
         let mut pauses = PauseHistory::new(Millis(0));
         hear(&mut pauses, 0, 240_000, 70_000);
         assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(90_000)));

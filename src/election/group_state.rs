@@ -318,6 +318,18 @@ impl GroupState {
         self.sources.load()
     }
 
+    /// Returns whether a source of this seat sends data, or one that is gone has sent remote write.
+    pub fn has_writers(&self) -> bool {
+        self.progress.load().is_some() || self.sources().all.iter().any(|it| it.is_writer())
+    }
+
+    /// Returns the promoted source if it only reads, as a health check that came before the writers.
+    pub fn promoted_reader(&self) -> Option<SourceId> {
+        let promoted = self.view().promoted?.source;
+        let is_reader = self.sources().all.iter().any(|it| it.id == promoted && it.is_reader());
+        (is_reader && self.has_writers()).then_some(promoted)
+    }
+
     /// Applies an event to the view; returns `None` if nothing changes. This is the view's only
     /// writer.
     pub fn on_event(&self, event: Event, silence: Millis) -> Option<ViewChange> {
@@ -548,6 +560,20 @@ impl GroupRegistry {
 
     pub fn all(&self) -> Guard<Arc<BTreeMap<GroupName, Arc<GroupState>>>> {
         self.groups.load()
+    }
+
+    /// Like [`GroupState::has_writers`], also for a group that is forgotten since its sources died.
+    pub fn has_writers(&self, name: &GroupName) -> bool {
+        self.all().get(name).is_some_and(|it| it.has_writers())
+            || self.remembered_progress.load().contains_key(name)
+    }
+
+    /// Returns whether a source is known, in any seat of its group, and has sent data.
+    pub fn is_writer(&self, group: &GroupName, source: &SourceName) -> bool {
+        let seat = self.all().get(group).map(|it| self.seat(it.clone(), source));
+        seat.is_some_and(|it| {
+            it.sources().all.iter().any(|it| it.name == *source && it.is_writer())
+        })
     }
 
     /// Forgets the groups that have no source.

@@ -145,7 +145,7 @@ fn groups_that_many_threads_forget_and_look_up_are_never_two_of_one_name() {
 }
 
 #[test]
-fn of_many_threads_that_promote_a_first_source_one_wins_and_each_change_is_told_once() {
+fn of_many_threads_that_promote_a_first_source_one_wins_and_each_change_is_reported_once() {
     let groups = GroupRegistry::new(4, SOURCES_MAX);
     let group = groups.group(&group_name("a")).expect("there is room");
     let changes: usize = std::thread::scope(|scope| {

@@ -47,7 +47,7 @@ fn outcome(group: GroupSnapshot<'_>) -> Option<(u64, Cause)> {
 }
 
 #[test]
-fn the_heaviest_live_replica_inherits_and_the_freshest_among_equals() {
+fn the_live_replica_of_highest_weight_inherits_and_the_freshest_among_equals() {
     let unplaced = Candidate { is_placed: false, ..source(6, 8, 0) };
     let all = [
         source(1, 9, 6),

@@ -25,11 +25,6 @@ impl Seats {
         self.0.load().is_empty()
     }
 
-    /// Names of the sources that have moved, as [`SourceName::without_port`] gives them.
-    pub fn moved(&self) -> Vec<String> {
-        self.0.load().keys().map(SourceName::without_port).collect()
-    }
-
     /// Returns the names of the additional seats that have sources, sorted.
     pub fn groups(&self) -> Vec<GroupName> {
         let mut groups: Vec<GroupName> = self.0.load().values().cloned().collect();

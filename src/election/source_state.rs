@@ -21,6 +21,7 @@ use crate::election::refusals::RefusalLog;
 use crate::election::source::{GroupId, Payload, SourceId, SourceName, Weight};
 use crate::election::tenant_hints::{CredentialLog, DestinationLog};
 use crate::wire::http::head::Persistence;
+use crate::wire::remote_write::announcement::Intent;
 use crate::wire::remote_write::samples::Reading;
 
 /// Value of `attached_connections` for a forgotten source: no connection may attach any more.
@@ -59,6 +60,9 @@ pub struct SourceState {
     has_ended_connection: AtomicBool,
     weight: AtomicU64,
     sends_remote_write: AtomicBool,
+    /// The source has sent this process a request that only reads, or one with data of any kind.
+    has_read: AtomicBool,
+    has_written: AtomicBool,
     /// The silence timeout that the next leader should apply to this source.
     failover_timeout: AtomicU64,
     /// The current silence timeout, or [`NEVER`].
@@ -167,6 +171,8 @@ impl SourceState {
             has_ended_connection: AtomicBool::new(false),
             weight: AtomicU64::new(heard.0.0),
             sends_remote_write: AtomicBool::new(false),
+            has_read: AtomicBool::new(false),
+            has_written: AtomicBool::new(false),
             failover_timeout: AtomicU64::new(RESTART_PROMOTION_GRACE.0),
             lost_after: AtomicU64::new(NEVER),
             clock_offset: AtomicI64::new(NO_OFFSET),
@@ -440,6 +446,23 @@ impl SourceState {
         inherited
             .as_ref()
             .is_some_and(|it| now.since(it.inherited_at) < span.max(it.summary.silence_max))
+    }
+
+    /// Records a request's intent. Returns whether it is the source's first of that kind.
+    pub fn on_intent(&self, intent: Intent) -> bool {
+        let flag = if intent == Intent::Write { &self.has_written } else { &self.has_read };
+        // Relaxed, here and below: the flags guard no other data. Read first: all cores share the
+        // cache line.
+        !flag.load(Ordering::Relaxed) && !flag.swap(true, Ordering::Relaxed)
+    }
+
+    pub fn is_writer(&self) -> bool {
+        self.has_written.load(Ordering::Relaxed) || self.sends_remote_write.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the source has sent requests, but never any data.
+    pub fn is_reader(&self) -> bool {
+        self.has_read.load(Ordering::Relaxed) && !self.is_writer()
     }
 
     pub fn on_remote_write(&self) {

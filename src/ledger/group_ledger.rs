@@ -24,13 +24,13 @@ use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::reports::counts::SampleCounts;
 use crate::ledger::reports::missed::ListedMisses;
 use crate::ledger::reports::survey::Survey;
-use crate::ledger::rule::{LedgerRole, Rule, TrackedSince};
+use crate::ledger::rule::{LedgerRole, Rule, TrackedSince, Waits};
 use crate::ledger::state::counters::Counters;
+use crate::ledger::state::counts::SampleCounts;
 use crate::ledger::state::gaps::Gaps;
-use crate::ledger::state::held::{HeldRequests, HeldSample, RequestId, State};
+use crate::ledger::state::held::{Custody, HeldRequests, HeldSample, RequestId, State};
 use crate::ledger::state::intervals::PackedInterval;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::outage::Outage;
@@ -38,10 +38,9 @@ use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::progress::Tail;
 use crate::ledger::state::retries::Fingerprint;
 use crate::ledger::state::series::{Series, Stamp, Stored};
-use crate::ledger::state::sources::{RankedSource, Slot, Sources, required_watermark};
+use crate::ledger::state::sources::{RankedSource, Slot, Source, Sources, required_watermark};
 use crate::ledger::state::table::{PARTS, SeriesTable};
 use crate::ledger::state::targets::{Scope, Targets};
-use crate::ledger::waits::Waits;
 use crate::wire::http::answer::names_series_limit;
 use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
@@ -66,6 +65,9 @@ pub struct LedgerSettings {
     /// The longest that the promoted source waits while standbys fill a time in which it was away.
     pub gap_wait: Millis,
     pub out_of_order: OutOfOrder,
+    /// Two sources that share a smaller percentage of their targets are no
+    /// [pair](crate::ledger::state::pairing).
+    pub coverage_min: usize,
     /// Enables shortcuts for healthy replicas, which change no decision. Only tests turn this off.
     pub uses_fast_path: bool,
 }
@@ -94,7 +96,7 @@ pub enum Admission {
         /// [`PACED_MAX`](crate::ledger::state::pacing::PACED_MAX) at most.
         is_paced: bool,
     },
-    /// 503: the request would queue behind samples that await a retry.
+    /// 503: the request would queue behind samples that await a retry, or behind its standby's backlog.
     Behind,
     /// 503: the source is a hold window ahead of the stored samples.
     Ahead,
@@ -262,6 +264,8 @@ pub struct GroupLedger {
     /// A promoted source has an overdue request, as of the last tick.
     has_overdue: bool,
     ticked_at: Millis,
+    /// When the standbys' targets are next compared with the promoted sources'.
+    next_comparison: Millis,
     /// The absences being filled, and whether an outage was ongoing, at that tick.
     at_last_tick: (usize, bool),
     newest_stored: Option<UnixMillis>,
@@ -306,6 +310,7 @@ impl GroupLedger {
             batches_in_flight: 0,
             has_overdue: false,
             ticked_at: Millis(0),
+            next_comparison: Millis(0),
             at_last_tick: (0, false),
             newest_stored: None,
             orphans: Vec::new(),
@@ -320,7 +325,7 @@ impl GroupLedger {
     /// Updates the ranks from all sources that the election knows, best first. Call this on every
     /// change, and before a source's first request.
     pub fn on_election(&mut self, ranked: &[RankedSource]) {
-        self.sources.on_election(ranked, self.present);
+        self.sources.on_election(ranked);
         self.held.set_ready_where(|_| true);
     }
 
@@ -412,19 +417,25 @@ impl GroupLedger {
         while let Some(link) = self.table[index].held.some() {
             self.forget_future(link, false);
             let is_past = || self.table[index].stored().is_past(self.held.stamp(link));
-            let may_end = match self.held[link].state {
-                State::Waiting => true,
+            let follows = self.role == LedgerRole::Follows;
+            match self.held[link].state {
+                // A follower sends no late sample and counts no loss, so it need not ask the rule.
+                State::Waiting | State::Refused(_) if follows && is_past() => {
+                    self.end(link, |_| {});
+                    continue;
+                }
+                State::Waiting => {}
                 // The leader has sent this sample, and may know the scrape interval better than a
                 // follower. So keep the sample until one at least as new is stored.
-                State::Refused(_) if self.role == LedgerRole::Follows => is_past(),
+                State::Refused(_) if follows => return,
                 State::Refused(_) if is_past() && self.is_overtaken(link) => {
                     self.on_overtaken(link);
                     continue;
                 }
-                State::Refused(_) | State::InFlight | State::Settled => false,
-            };
+                State::Refused(_) | State::InFlight | State::Settled => return,
+            }
             let stored = self.table[index].stored();
-            if !may_end || !self.rule(index, stored).is_covered(link) || self.is_due(link, stored) {
+            if !self.rule(index, stored).is_covered(link) || self.is_due(link, stored) {
                 return;
             }
             self.on_covered(link, now);
@@ -453,13 +464,14 @@ impl GroupLedger {
     }
 
     /// Returns whether a refused sample that is older than the stored one is given up: it is a
-    /// standby's, and the endpoints refuse it in particular or take no late samples.
+    /// standby's or its sender may retry it, and the endpoints refuse it in particular or take no
+    /// late samples.
     fn is_overtaken(&self, link: Link) -> bool {
         let (request, sample) = (&self.held[link.request], &self.held[link]);
         let newest = self.table[sample.series].stored().newest;
         let is_behind_own =
             sample.is_backfill && newest.is_some_and(|it| it.source() == request.source);
-        !self.is_promoted_own(link.request)
+        (!self.sources.is_promoted(request.source) || request.custody == Custody::Unknown)
             && !is_behind_own
             && (request.retry.is_singled_out || self.settings.out_of_order == OutOfOrder::Refused)
     }
@@ -504,6 +516,11 @@ impl GroupLedger {
     /// Call this several times a second.
     pub fn on_tick(&mut self, now: Millis) {
         self.check_deadlines(now);
+        if now >= self.next_comparison {
+            self.next_comparison =
+                now.after(Millis(1_000).times(self.targets.seconds_between_passes()));
+            self.compare_targets();
+        }
         if self.refused > 0 && self.role == LedgerRole::Leads {
             self.forget_abandoned(now);
         }
@@ -544,6 +561,17 @@ impl GroupLedger {
             }
         }
         self.partitions_swept = due;
+    }
+
+    fn compare_targets(&mut self) {
+        for source in self.sources.all() {
+            let Source { pairing, is_live, ref replicas, .. } = self.sources[source];
+            if is_live && !self.sources.is_promoted(source) {
+                let (pair, coverage_min) = ([source, replicas[0]], self.settings.coverage_min);
+                self.sources[source].pairing =
+                    pairing.compare(self.targets.iter(), &self.sources, pair, coverage_min);
+            }
+        }
     }
 
     /// Returns the range of last stored timestamps for which an ended series stays in the table. A
@@ -728,7 +756,12 @@ impl GroupLedger {
             required_watermark(stored.time() + 2 * interval_ms, interval_ms),
         );
         // A Prometheus that has sent the alert, and has not restarted since, will write the stale
-        // marker itself, however seldom its rule is evaluated.
+        // marker itself, however seldom its rule is evaluated. Nothing shows the restart of a sender
+        // that scrapes nothing, and its silence may be a slow query.
+        let sender = &self.sources[stored.source()];
+        if sender.is_live && sender.scrapes_since.is_none() {
+            return AlertState::Open;
+        }
         let (sent, since) = (series.newest_of(promoted), self.sources[promoted].scrapes_since);
         let knows =
             sent.zip(since).is_some_and(|(it, since)| !it.is_marker() && since <= it.time());
@@ -816,11 +849,11 @@ impl GroupLedger {
     }
 }
 
-/// Returns the interval that two successive values of the promoted source show. The series' estimate
-/// may come from a standby that is ahead, and a longer one would make the second value look covered.
+/// Returns the interval that the promoted source's value and its previous sample show. The series'
+/// estimate may come from a standby or from before a reload, and make the value look covered.
 fn own_interval(sources: &Sources, [previous, sample]: [Stamp; 2]) -> Option<PackedInterval> {
     let distance = sample.time() - previous.time();
-    let is_shown = distance > 0 && !previous.is_marker() && !sample.is_marker();
+    let is_shown = distance > 0 && !sample.is_marker();
     let is_wanted = is_shown
         && sources.is_promoted(sample.source())
         && sources.preferred_source(sample.source(), sample.time()) == sample.source();

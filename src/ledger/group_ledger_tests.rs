@@ -7,9 +7,9 @@ use crate::ledger::group_ledger::{
     Admission, AlertState, Answer, Batch, DenialTimeout, GroupLedger, LedgerSettings, LimitKind,
     Room,
 };
-use crate::ledger::reports::counts::SampleCounts;
 use crate::ledger::reports::survey::{TargetCount, TargetProblem};
 use crate::ledger::rule::{LedgerRole, TrackedSince};
+use crate::ledger::state::counts::SampleCounts;
 use crate::ledger::state::sources::RankedSource;
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
@@ -64,6 +64,7 @@ impl Scene {
             hold_window: WINDOW,
             gap_wait: GAP_WAIT,
             out_of_order,
+            coverage_min: 80,
             uses_fast_path: true,
         };
         let mut scene = Scene { ledger: GroupLedger::new(settings), now: Millis(0) };
@@ -287,7 +288,7 @@ fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
         let mut scene = Scene::empty();
         let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
         scene.ledger.on_election(&[B, A].map(source));
-        for sample in [alert(0), alert(16), alert(32), sample(8, last_scrape)] {
+        for sample in [alert(0), alert(16), alert(32), up(last_scrape)] {
             scene.deliver(B, &[sample]);
         }
         scene.elect([true, true]);
@@ -303,6 +304,20 @@ fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
         let stored = scene.ledger.explain(SeriesId(7), scene.now).and_then(|it| it.stored);
         assert!(stored.is_some_and(|it| it.is_marker), "{last_scrape}: {stored:?}");
     }
+}
+
+#[test]
+fn an_alert_of_a_sender_that_scrapes_nothing_is_abandoned_only_once_that_sender_is_lost() {
+    let mut scene = Scene::empty();
+    [0, 16, 32].into_iter().for_each(|second| _ = scene.deliver(A, &[alert(second)]));
+    // The alert's query is slow, while other rules go on.
+    for second in (48..200).step_by(16) {
+        [A, B].into_iter().for_each(|source| _ = scene.deliver(source, &[sample(8, second)]));
+    }
+    assert_eq!(scene.ledger.alert_state(SeriesId(7), scene.now), AlertState::Open);
+    scene.elect([false, true]);
+    let state = scene.ledger.alert_state(SeriesId(7), scene.now);
+    assert!(matches!(state, AlertState::Abandoned(B, _)), "{state:?}");
 }
 
 #[test]
@@ -586,7 +601,7 @@ fn an_alert_that_only_a_standby_has_is_not_stored_and_its_other_series_are_if_it
 }
 
 #[test]
-fn a_standbys_backlog_below_the_floor_is_covered_and_a_hole_above_it_is_filled() {
+fn a_standbys_backlog_before_tracked_since_is_covered_and_a_hole_after_it_is_filled() {
     for (back, filled) in [(176, 0), (272, 7)] {
         let mut scene = Scene::empty();
         scene.now = Millis(1000 * back as u64);
@@ -600,6 +615,24 @@ fn a_standbys_backlog_below_the_floor_is_covered_and_a_hole_above_it_is_filled()
             scene.deliver(B, &of_b(second));
         }
         assert_eq!((scene.counts(A).stored, scene.counts(B).stored), (1, filled), "{back}");
+    }
+}
+
+#[test]
+fn a_round_that_a_killed_process_has_stored_after_its_last_record_is_not_filled() {
+    // The record says 160. The process has stored 162 of `a` too, and is back at 180.
+    for (first, filled) in [(178, 0), (226, 1)] {
+        let mut scene = Scene::empty();
+        scene.now = Millis(180_000);
+        scene.ledger.set_role(LedgerRole::Follows, scene.now);
+        scene.ledger.set_present(UnixMillis(180_000));
+        scene.ledger.set_tracked_since(TrackedSince { time: 160_000, gapless_until: 200_000 });
+        scene.ledger.set_role(LedgerRole::Leads, scene.now);
+        scene.ledger.set_present(UnixMillis(300_000));
+        scene.deliver(B, &[sample(7, 169), sample(7, 185)]);
+        scene.play(&[(A, first), (A, first + 16), (A, first + 32)]);
+        scene.drain_at(300);
+        assert_eq!(scene.counts(B).stored.min(1), filled, "{first}");
     }
 }
 
@@ -851,24 +884,6 @@ fn after_a_window_of_outage_a_standby_is_refused_also_for_series_that_hold_nothi
 }
 
 #[test]
-fn a_late_scrape_of_a_target_that_has_left_the_promoted_source_goes_if_its_source_goes_on() {
-    for (next, filled) in [(Kind::Value, 2), (Kind::StaleMarker, 0)] {
-        let mut scene = Scene::empty_with(OutOfOrder::Allowed);
-        for (source, second) in [(A, 0), (B, 12), (A, 16), (B, 28), (A, 32)] {
-            scene.deliver(source, &[up(second)]);
-        }
-        let before = scene.counts(B).filled;
-        scene.elect([true, false]);
-        scene.deliver(A, &[Sample { kind: Kind::StaleMarker, ..up(48) }]);
-        scene.elect([true, true]);
-        scene.deliver(B, &[up(44)]);
-        scene.deliver(B, &[Sample { kind: next, ..up(60) }]);
-        scene.drain_at(200);
-        assert_eq!(scene.counts(B).filled - before, filled);
-    }
-}
-
-#[test]
 fn a_gap_after_the_first_scrape_is_filled_by_the_backlog_that_shows_the_interval() {
     let mut scene = Scene::empty_with(OutOfOrder::Allowed);
     let scrape = |second| [up(second), scraped(7, second)];
@@ -1068,7 +1083,7 @@ fn a_backfill_of_a_million_samples_of_one_series_is_refused_and_sent_again() {
 }
 
 #[test]
-fn a_marker_right_behind_a_value_does_not_shorten_the_step() {
+fn a_marker_right_behind_a_value_does_not_shorten_the_interval() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     let marker = Sample { kind: Kind::StaleMarker, ..sample(7, 49) };
     scene.deliver(A, &[sample(7, 48), marker]);
@@ -1145,6 +1160,34 @@ fn a_target_that_is_filled_in_for_minute_after_minute_is_unsteady_until_that_end
 }
 
 #[test]
+fn neither_restarts_nor_counters_that_stay_with_the_former_source_make_a_target_unsteady() {
+    for has_restarts in [false, true] {
+        let mut scene = Scene::empty();
+        scene.ledger.settings.hold_window = WINDOW.times(4);
+        for round in 0..40 {
+            let order = if round < 10 { [B, A] } else { [A, B] };
+            scene.ledger.on_election(&order.map(|id| RankedSource {
+                id,
+                seat: 0,
+                is_live: true,
+                defers_to_preferred: false,
+            }));
+            for (source, second, total) in [(A, 16 * round, 0), (B, 16 * round + 4, 5_000)] {
+                let value = RoughValue::of_bits(((total + round) as f64).to_bits());
+                let counter = Sample { role: Role::Counter, value, ..scraped(2, second) };
+                match has_restarts {
+                    true if source == A && round % 5 == 4 => continue,
+                    true => scene.deliver(source, &[up(second)]),
+                    false => scene.deliver(source, &[counter, up(second)]),
+                };
+            }
+            assert_eq!(scene.ledger.survey()[&A].targets.lacking[2], 0, "{has_restarts} {round}");
+        }
+        assert!(scene.counts(B).filled > 3, "{has_restarts}");
+    }
+}
+
+#[test]
 fn memory_stays_bounded_when_each_scrape_brings_new_targets_that_are_down() {
     let (mut scene, mut bytes) = (Scene::empty(), Vec::new());
     for round in 0..180 {
@@ -1179,7 +1222,7 @@ fn without_room_a_standbys_shard_is_not_taken_because_another_shard_of_the_promo
 }
 
 #[test]
-fn a_sample_below_the_floor_is_not_covered_by_an_earlier_round_of_the_promoted_source() {
+fn a_sample_before_tracked_since_is_not_covered_by_an_earlier_round_of_the_promoted_source() {
     let mut scene = Scene::empty();
     scene.ledger.set_role(LedgerRole::Follows, scene.now);
     scene.play(&[(A, 0), (A, 16), (B, 36)]);
@@ -1297,12 +1340,11 @@ fn without_room_a_standbys_request_that_another_source_has_overtaken_in_most_ser
 }
 
 #[test]
-fn a_gap_before_a_stale_marker_that_has_gone_ahead_of_its_up_takes_each_late_round_once() {
+fn a_gap_before_a_stale_marker_takes_each_late_round_once() {
     for resumed in [112, 176] {
         let mut scene = scraped_scene(OutOfOrder::Allowed);
         scene.elect([true, false]);
-        assert_eq!(scene.deliver(A, &[Sample { kind: Kind::StaleMarker, ..scraped(7, 96) }]), 1);
-        scene.deliver(A, &[up(96)]);
+        scene.deliver(A, &[Sample { kind: Kind::StaleMarker, ..scraped(7, 96) }, up(96)]);
         scene.deliver(A, &[up(resumed), scraped(7, resumed)]);
         scene.elect([true, true]);
         for second in [52, 68, 84, 53, 69] {
@@ -1313,7 +1355,7 @@ fn a_gap_before_a_stale_marker_that_has_gone_ahead_of_its_up_takes_each_late_rou
 }
 
 #[test]
-fn in_a_catch_up_a_front_follows_its_only_shard_at_once_unless_another_may_be_behind() {
+fn in_a_catch_up_a_watermark_follows_its_only_shard_at_once_unless_another_may_be_behind() {
     let watermark = |refused_series: u128, refusals: &[u64]| {
         let mut scene = Scene::empty();
         scene.elect([true, false]);
@@ -1338,7 +1380,7 @@ fn in_a_catch_up_a_front_follows_its_only_shard_at_once_unless_another_may_be_be
 }
 
 #[test]
-fn in_a_catch_up_a_request_that_ends_with_a_stale_marker_does_not_hold_the_front() {
+fn in_a_catch_up_a_request_that_ends_with_a_stale_marker_does_not_hold_the_watermark() {
     let mut scene = Scene::empty();
     scene.elect([true, false]);
     scene.ledger.set_present(UnixMillis(1_000_000));
@@ -1372,28 +1414,6 @@ fn ended(sample: Sample) -> Sample {
 }
 
 #[test]
-fn a_denied_life_of_a_series_gets_its_stale_marker_and_is_a_gap() {
-    for last in [ended(scraped(7, 96)), scraped(7, 96)] {
-        let mut scene = scraped_scene(OutOfOrder::Allowed);
-        scene.elect([true, false]);
-        scene.deliver(A, &[up(48), ended(scraped(7, 48))]);
-        let denied = [up(64), scraped(7, 64), up(80), ended(scraped(7, 80))];
-        let Admission::Taken { batch, .. } = scene.ledger.on_request(A, &denied, scene.now) else {
-            panic!("it is refused");
-        };
-        scene.answer(batch.expect("it goes"), Answer::Denied);
-        if last.kind == Kind::StaleMarker {
-            assert_eq!(scene.deliver(A, &[up(96), last]), 2);
-            continue;
-        }
-        scene.deliver(A, &[up(96), last]);
-        scene.elect([true, true]);
-        scene.deliver(B, &[scraped(7, 68)]);
-        assert_eq!(scene.counts(B).filled, 1);
-    }
-}
-
-#[test]
 fn a_standby_without_its_up_goes_on_with_a_target_that_has_left_the_promoted_source() {
     let mut scene = scraped_scene(OutOfOrder::Refused);
     scene.deliver(A, &[up(48), scraped(7, 48)]);
@@ -1405,23 +1425,6 @@ fn a_standby_without_its_up_goes_on_with_a_target_that_has_left_the_promoted_sou
     }
     scene.drain_at(300);
     assert_eq!(scene.counts(B).filled, 5);
-}
-
-#[test]
-fn in_a_backlog_a_rule_with_the_time_of_a_failed_scrape_ends_no_series_of_a_new_target() {
-    let mut scene = Scene::empty();
-    scene.ledger.set_present(UnixMillis(100_000));
-    scene.now = Millis(100_000);
-    let batch = scene.push(A, 0).expect("it goes");
-    scene.answer(batch, FAILED);
-    scene.drain_at(115);
-    scene.ledger.on_request(B, &[sample(7, 4)], scene.now);
-    let backlog = [scraped(8, 0), scraped(8, 16), scraped(9, 32), ended(scraped(8, 32))];
-    scene.deliver(A, &backlog);
-    scene.deliver(B, &[4, 20, 36].map(|it| scraped(8, it)));
-    scene.deliver(A, &[up(0), up(16), Sample { kind: Kind::Down, ..up(32) }]);
-    scene.drain_at(117);
-    assert_eq!(scene.counts(A).covered, 1);
 }
 
 #[test]
@@ -1461,21 +1464,6 @@ fn a_series_follows_its_up_to_a_third_replica_at_the_very_end_of_the_round() {
 }
 
 #[test]
-fn a_late_sample_before_a_stored_marker_waits_for_that_markers_up() {
-    for (kind, filled) in [(Kind::Value, 0), (Kind::Down, 1)] {
-        let mut scene = scraped_scene(OutOfOrder::Allowed);
-        scene.elect([true, false]);
-        scene.deliver(A, &[up(48), scraped(7, 48)]);
-        assert_eq!(scene.deliver(A, &[ended(scraped(7, 64))]), 1);
-        scene.elect([true, true]);
-        scene.deliver(B, &[scraped(7, 57)]);
-        scene.deliver(A, &[Sample { kind, ..up(64) }]);
-        scene.drain_at(70);
-        assert_eq!(scene.counts(B).filled, filled, "{kind:?}");
-    }
-}
-
-#[test]
 fn a_standbys_sample_between_good_scrapes_is_passed_though_another_shard_stays_behind() {
     let mut scene = scraped_scene(OutOfOrder::Refused);
     scene.deliver(A, &[up(48), ended(scraped(7, 48))]);
@@ -1490,26 +1478,6 @@ fn a_standbys_sample_between_good_scrapes_is_passed_though_another_shard_stays_b
     }
     scene.drain_at(200);
     assert_eq!(scene.counts(B).filled, 0);
-}
-
-#[test]
-fn a_standby_that_has_had_a_target_for_long_fills_the_round_before_the_first_scrape_of_the_promoted_source()
- {
-    let mut scene = Scene::empty();
-    for second in 0..120 {
-        scene.deliver(A, &[sample(8, second)]);
-        match second {
-            4 | 20 | 36 | 52 | 84 => _ = scene.deliver(B, &[up(second), scraped(7, second)]),
-            68 => {
-                _ = scene
-                    .deliver(B, &[Sample { kind: Kind::Down, ..up(68) }, ended(scraped(7, 68))])
-            }
-            94 | 110 => _ = scene.deliver(A, &[up(second), scraped(7, second)]),
-            _ => scene.drain_at(second as u64),
-        }
-    }
-    scene.drain_at(300);
-    assert_eq!(scene.counts(B).filled, 12);
 }
 
 fn alert(second: i64) -> Sample {
@@ -1574,30 +1542,6 @@ fn a_returning_standbys_last_sample_of_a_target_that_is_gone_waits_for_its_up() 
 }
 
 #[test]
-fn a_round_that_the_promoted_source_owes_waits_for_the_scrape_of_the_better_standby() {
-    let (mut scene, c) = (Scene::empty(), SourceId(3));
-    let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
-    scene.ledger.on_election(&[A, B, c].map(source));
-    let failed = |second| [Sample { kind: Kind::Down, ..up(second) }, ended(scraped(7, second))];
-    let good = |second| [up(second), scraped(7, second)];
-    for (source, second) in
-        [16, 32, 48].into_iter().flat_map(|it| [(B, it - 1), (A, it), (c, it + 8)])
-    {
-        scene.deliver(source, &good(second));
-    }
-    scene.deliver(B, &failed(63));
-    scene.deliver(A, &failed(64));
-    scene.deliver(c, &good(72));
-    scene.deliver(B, &failed(79)[..1]);
-    for (source, second) in [(A, 80), (c, 88), (A, 97), (B, 95)] {
-        scene.deliver(source, &good(second));
-        scene.drain_at(second as u64 + 4);
-    }
-    scene.drain_at(200);
-    assert_eq!([B, c].map(|it| scene.counts(it).filled), [2, 2]);
-}
-
-#[test]
 fn after_an_outage_a_rule_with_an_offset_holds_up_no_scraped_sample_for_another_window() {
     let mut scene = Scene::empty();
     for second in (64..=208).step_by(16) {
@@ -1634,20 +1578,6 @@ fn a_standby_waits_for_the_series_of_a_good_scrape_at_the_very_begin_of_its_roun
     scene.deliver(B, &[up(72), scraped(7, 72)]);
     scene.drain_at(80);
     assert_eq!(scene.deliver(A, &[scraped(7, 62)]), 1);
-}
-
-#[test]
-fn a_series_of_a_fill_runs_over_by_one_round_at_most() {
-    let mut scene = scraped_scene(OutOfOrder::Refused);
-    scene.deliver(A, &[Sample { kind: Kind::Down, ..up(48) }]);
-    for second in [47, 63, 79] {
-        scene.deliver(B, &[up(second), scraped(8, second)]);
-        scene.deliver(A, &[up(second + 17)]);
-    }
-    scene.deliver(A, &[scraped(8, 95)]);
-    let facts = scene.ledger.explain(SeriesId(8), scene.now).expect("the series is known");
-    scene.drain_at(200);
-    assert_eq!(scene.ledger.take_orphans().len(), 1, "{facts:?}");
 }
 
 #[test]

@@ -19,7 +19,7 @@
 //! missed something: between two good scrapes of that source it is skipped (*passed*). A sample is
 //! *settled* once it is stored, discarded or given up. [`rule`] has the details.
 //!
-//! The promoted source [comes first](crate#the-order-of-duties). Its [`waits`] have deadlines that
+//! The promoted source [comes first](crate#the-order-of-duties). Its [waits](rule::waits) have deadlines that
 //! nothing renews, and then its samples overtake whatever a standby has before them.
 //!
 //! A series holds about one `--hold-window` of samples. In a longer outage the senders get 503 and
@@ -47,9 +47,10 @@
 //! | --- | --- |
 //! | How is the ledger driven? | [`group_ledger`] |
 //! | Which sample of a series is sent next? | [`rule`] |
-//! | How long does it wait? | [`waits`], [`state::absence`], [`state::outage`] |
+//! | How long does it wait? | [`rule::waits`], [`state::absence`], [`state::outage`] |
 //! | What ends the wait of the promoted source? | `group_ledger/overtaking.rs`, [`state::pacing`] |
 //! | Which scrapes has a source made? | [`state::scrapes`], [`state::targets`] |
+//! | Has a rollout reached only one replica? | [`state::pairing`] |
 //! | Which counters have a different total on each replica? | [`state::counters`] |
 //! | What is known of a series, and how is it found? | [`state::series`], [`state::table`] |
 //! | What is the interval of a series? | [`state::intervals`] |
@@ -61,7 +62,7 @@
 //! | What happens to a late sample? | [`state::gaps`] |
 //! | How are lost rounds counted? | `group_ledger/losses.rs` |
 //! | Which sources are replicas of each other? | [`state::overlap`], [`state::label_watch`] |
-//! | What is reported to operators? | [`reports::survey`], [`reports::timeline`], [`reports::counts`], [`reports::missed`] |
+//! | What is reported to operators? | [`reports::survey`], [`reports::timeline`], [`state::counts`], [`reports::missed`] |
 //! | How is it connected to request bodies, the election and the cores? | [`io`] |
 //!
 //! Everything outside `io` is free of I/O. `tests/simulations/ledger` drives that code, and
@@ -76,4 +77,3 @@ pub mod rule;
 #[cfg(test)]
 mod rule_tests;
 pub mod state;
-pub mod waits;

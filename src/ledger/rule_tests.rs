@@ -14,7 +14,7 @@ use crate::wire::remote_write::series::SeriesId;
 const A: SourceId = SourceId(1);
 const B: SourceId = SourceId(2);
 const UP: u128 = 1;
-const ROUNDS: i64 = 16;
+const ROUNDS: i64 = 24;
 /// The round in which something happens. By then the intervals and the replicas are known.
 const EVENT: i64 = 8;
 
@@ -58,6 +58,7 @@ impl Pair {
             hold_window: Millis(120_000),
             gap_wait: Millis(600_000),
             out_of_order: OutOfOrder::Refused,
+            coverage_min: 80,
             uses_fast_path: true,
         };
         let (bodies, stored) = Default::default();
@@ -320,15 +321,166 @@ fn the_series_of_a_ruler_are_stored_though_they_name_a_target_of_the_promoted_so
     assert_eq!(pair.seconds(8, 4), "116 132 148 164");
 }
 
+/// Returns a scrape of nine targets that both replicas have.
+fn common_targets(second: i64) -> impl Iterator<Item = Sample> {
+    (10..19).map(move |it| of_target(it, value(UP, second)))
+}
+
+/// Moves a sample to another target, whose series are numbered from ten times its own number.
+fn of_target(target: u64, sample: Sample) -> Sample {
+    let series = SeriesId(10 * u128::from(target) + sample.series.0);
+    Sample { series, target: TargetId(target), ..sample }
+}
+
+/// Plays a change that turns target 2 into target 3, and reaches `a` and `b` in these rounds.
+fn rollout(changes: [i64; 2]) -> Pair {
+    Pair::play(|source, round, second| {
+        let scrape = |target| [value(7, second), value(UP, second)].map(|it| of_target(target, it));
+        let since = round - changes[usize::from(source == B)];
+        // The reload ends the old scrape loop, and the discovery then ends the new one.
+        let markers = [marker(UP, second - 31), marker(7, second - 16), marker(UP, second - 16)];
+        let markers = markers.map(|it| of_target(2, it));
+        let own = scrape(if since < 0 { 2 } else { 3 });
+        common_targets(second)
+            .chain(own)
+            .chain(markers.into_iter().filter(|_| since == 1))
+            .collect()
+    })
+}
+
 #[test]
-fn without_up_a_failed_scrape_soon_after_one_off_its_tick_ends_no_series() {
-    let pair = Pair::play(|source, round, second| match (source, round - EVENT) {
-        (A, 0..5) => Vec::new(),
-        (A, 5) => {
-            let later = [160, 176, 192, 208].map(|it| value(7, it));
-            [value(7, 140), marker(7, 144)].into_iter().chain(later).collect()
-        }
-        _ => vec![value(7, second)],
+fn a_rollout_is_stored_as_the_promoted_source_sees_it_whichever_replica_it_reaches_first() {
+    for changes in [[EVENT, EVENT + 4], [EVENT + 4, EVENT]] {
+        let (pair, change) = (rollout(changes), 16 * changes[0]);
+        let old = pair.seconds(27, 9);
+        assert!(old.ends_with(&format!("{} {change}!", change - 16)), "{old}");
+        assert_eq!((pair.seconds(37, 1), pair.filled_and_missed()), (change.to_string(), (0, 0)));
+        let marker = pair.stored.iter().find(|it| it.0.kind == Kind::StaleMarker);
+        assert!(marker.is_some_and(|it| it.1.0 as i64 <= 1000 * (change + 32)), "{marker:?}");
+    }
+}
+
+#[test]
+fn a_target_that_the_replicas_differ_in_for_over_a_window_is_filled_in_from_its_first_scrape() {
+    assert_eq!(rollout([ROUNDS, EVENT]).seconds(37, 3), "132 148 164");
+}
+
+#[test]
+fn a_target_that_the_promoted_source_merely_lacks_is_filled_in_at_once() {
+    let pair = Pair::play(|source, round, second| {
+        let own = [value(7, second), value(UP, second)].map(|it| of_target(3, it));
+        common_targets(second)
+            .chain(own.into_iter().filter(|_| source == B && round >= EVENT))
+            .collect()
     });
-    assert_eq!(pair.seconds(7, 5), "112 132 148 160 176");
+    let first = pair.stored.iter().find(|it| it.0.series.0 == 37);
+    assert!(first.is_some_and(|it| it.0.time.0 == 132_000 && it.1.0 <= 200_000), "{first:?}");
+}
+
+#[test]
+fn failed_scrapes_of_a_target_that_only_the_standby_has_are_stored_only_if_the_two_are_no_pair() {
+    for (own_targets, expected) in [(3..4, ""), (3..9, "116 132")] {
+        let pair = Pair::play(|source, _, second| {
+            let own = own_targets.clone().filter(|_| source == B);
+            common_targets(second).chain(own.map(|it| of_target(it, down(second)))).collect()
+        });
+        assert_eq!(pair.seconds(31, 2), expected);
+    }
+}
+
+#[test]
+fn a_rollout_of_most_targets_doubles_nothing_when_the_promoted_source_pauses_for_its_reload() {
+    let pair = Pair::play(|source, round, second| {
+        let since = round - EVENT - if source == A { 0 } else { 6 };
+        let ups = |targets: std::ops::Range<u64>, up| targets.map(move |it| of_target(it, up));
+        let own = ups(if since < 0 { 2..5 } else { 5..8 }, value(UP, second));
+        let markers = ups(2..5, marker(UP, second - 16)).filter(|_| since == 1);
+        let all = common_targets(second).chain(ups(19..23, value(UP, second)));
+        all.chain(own).chain(markers).filter(|_| (source, since) != (A, 2)).collect()
+    });
+    assert_eq!(pair.seconds(21, 9), "112 128!");
+}
+
+#[test]
+fn a_standbys_failed_scrape_is_filled_in_while_the_promoted_source_stands_still() {
+    let pair = Pair::play(|source, round, second| {
+        let own = if round == EVENT { down(second) } else { value(UP, second) };
+        // The last scrape before the standstill is late, and the target's `up` is slow to follow.
+        let (common, own) = match (source, round - EVENT) {
+            (A, -1) => (Some(second + 8), None),
+            (A, 0..=1) => (None, None),
+            (A, 2..=4) => (Some(second), None),
+            _ => (Some(second), Some(of_target(3, own))),
+        };
+        common.into_iter().flat_map(common_targets).chain(own).collect()
+    });
+    assert_eq!(pair.seconds(31, 3), "116 132 148");
+}
+
+#[test]
+fn a_standbys_failed_scrape_is_filled_in_if_the_promoted_sources_series_is_back_before_its_up() {
+    let pair = Pair::play(|source, round, second| {
+        let own = match (source, round - EVENT) {
+            (A, -1..=0) => Vec::new(),
+            (A, 1..=4) => vec![value(7, second)],
+            (B, 0) => vec![value(7, second), down(second)],
+            _ => vec![value(7, second), value(UP, second)],
+        };
+        common_targets(second).chain(own.into_iter().map(|it| of_target(3, it))).collect()
+    });
+    assert_eq!(pair.seconds(37, 3), "116 132 144");
+}
+
+#[test]
+fn a_failed_scrape_of_a_targets_slow_path_gives_way_although_another_path_is_much_faster() {
+    let pair = Pair::play(|source, round, second| {
+        let fast = (0..4).map(|it| Sample { role: Role::Up, ..value(2, second - 12 + 4 * it) });
+        let slow = if (source, round) == (A, EVENT) { down(second) } else { value(UP, second) };
+        fast.chain([slow]).collect()
+    });
+    assert_eq!(pair.seconds(UP, 3), "112 132 144");
+}
+
+#[test]
+fn the_rule_results_of_a_standby_that_has_just_joined_do_not_outlive_the_promoted_sources_marker() {
+    let pair = Pair::play(|source, round, second| {
+        let rule = match (source, round - EVENT) {
+            (B, ..0) => return Vec::new(),
+            (B, _) | (_, ..0) => Some(value(8, second)),
+            (_, 0) => Some(marker(8, second - 8)),
+            _ => None,
+        };
+        rule.map(without_target).into_iter().chain([value(UP, second)]).collect()
+    });
+    assert_eq!(pair.seconds(8, 9), "112 120!");
+}
+
+#[test]
+fn a_failed_scrape_ends_no_series_whose_own_timestamps_are_uneven() {
+    // The value after the failed scrape at 128 comes more than one and a half times the shortest
+    // distance later.
+    let renewals = [-10, 1, 11, 30, 45, 62, 79, 90, 100, 111, 146, 158, 175, 190];
+    let newest = |second: i64| renewals.into_iter().rfind(|it| *it <= second);
+    let pair = Pair::play(|source, round, second| {
+        let new = newest(second).filter(|it| Some(*it) != newest(second - 16));
+        match source {
+            A if round == EVENT => vec![marker(7, second), down(second)],
+            A if round == EVENT + 1 => vec![down(second)],
+            _ => new.map(|it| value(7, it)).into_iter().chain([value(UP, second)]).collect(),
+        }
+    });
+    assert_eq!(pair.seconds(7, 2), "146 158");
+}
+
+#[test]
+fn a_counter_that_each_replica_counts_for_itself_is_not_held_behind_a_hole() {
+    let pair = Pair::play(|source, round, second| {
+        let total = second as f64 + if source == A { 0.0 } else { 100_000.0 };
+        let value = RoughValue::of_bits(total.to_bits());
+        let counter = Sample { role: Role::Counter, value, ..self::value(7, second) };
+        // The standby falls silent with the hole, so any other series would wait a window.
+        let is_sent = if source == A { round != EVENT } else { round <= EVENT };
+        Vec::from_iter(is_sent.then_some(counter))
+    });
+    assert_eq!((pair.seconds(7, 3).as_str(), pair.split), ("112 144 160", 0));
 }

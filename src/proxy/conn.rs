@@ -43,7 +43,7 @@ use crate::wire::http::answer::RequestMethod;
 use crate::wire::http::head::{Framing, Head, Persistence, Version, header_room, is_worth_parsing};
 use crate::wire::http::reply::{self, Refusal};
 use crate::wire::http::rewrite::{HeadForm, LENGTH_LINE_BYTES_MAX, finish_head};
-use crate::wire::remote_write::announcement::BodyKind;
+use crate::wire::remote_write::announcement::{BodyKind, Intent};
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 use crate::wire::remote_write::write_request::{WriteRequest, buffer_capacity};
@@ -87,6 +87,7 @@ struct InboundRequest {
     is_likely_relayed: bool,
     /// The kind of body that the headers announce: a version of remote write, or something else.
     announcement: BodyKind,
+    intent: Intent,
     /// When the head was parsed, for the request duration histogram.
     began: Nanos,
 }
@@ -214,11 +215,11 @@ impl SourceConn {
         self.buffer.rewind(self.next_buffer_size());
         let request = match self.read_head().await {
             Ok(request) => request,
-            Err(error) => return self.refuse_unread(error).await,
+            Err(error) => return self.refuse_unread(error, None).await,
         };
         let body = match self.read_body(&request).await {
             Ok(body) => body,
-            Err(error) => return self.refuse_unread(error).await,
+            Err(error) => return self.refuse_unread(error, Some(&request)).await,
         };
         self.has_sent_request = true;
         let has_labels = !request.config.identity_config.replica_labels.is_empty();
@@ -396,8 +397,10 @@ impl SourceConn {
             body_use,
             form,
             is_likely_relayed: matches!(likely_route, RouteDecision::Relay(_))
-                && config.identity_config.replica_labels.is_empty(),
+                && (config.identity_config.replica_labels.is_empty()
+                    || self.resolver.leaves_labels_to_leader()),
             announcement,
+            intent: Intent::of(&head, announcement),
             began: self.core.nanos(),
             config,
         };
@@ -531,7 +534,7 @@ impl SourceConn {
         mut body: ReceivedBody,
     ) -> Result<Persistence, RequestError> {
         use RouteDecision::{AnswerOnly, Elect, Forward, Hold, Park, Relay};
-        let mut route = self.resolver.on_request(request.payload())?;
+        let mut route = self.resolver.on_request(request.payload(), request.intent)?;
         let mut parked_until = None;
         loop {
             // Each arm either returns, or falls through because the group has no leader right now.

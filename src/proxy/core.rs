@@ -54,10 +54,11 @@ use crate::runtime::waker::CoreWaker;
 use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{ConnPool, EndpointId};
-use crate::upstream::endpoint::{Endpoints, LastError, SendContext};
+use crate::upstream::endpoint::{Endpoints, LastError, LogRateLimit, SendContext};
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Head, HeadError};
+use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::{HeadForm, Route, RouteId};
 use crate::wire::remote_write::encoding;
 use crate::wire::remote_write::points::Counts;
@@ -107,6 +108,8 @@ pub struct Core {
     pub password_checks: PendingChecks,
     /// When each kind of TLS handshake error was last logged.
     pub tls_faults_logged: RefCell<HashMap<Discriminant<TlsFault>, Millis>>,
+    /// Anybody can send a wrong password, so requests that are turned away are logged sparingly.
+    pub turned_away_log_limit: LogRateLimit,
     /// Nodes of an earlier release that can't read zstd, and when they last refused it.
     pub zstd_refused_by: RefCell<HashMap<SocketAddr, Millis>>,
     /// The decoder and encoder for bodies that the event loop handles itself.
@@ -244,6 +247,19 @@ impl Core {
             Counts::of_block(request.protocol(), request.body(), limit, &mut reader.decoder).ok()
         })
         .await
+    }
+
+    /// Refuses a body that can't be decoded, if a queue or a trial would acknowledge it unseen.
+    pub async fn check_encoding(&self, request: &WriteRequest) -> Result<(), Refusal> {
+        let config = self.config();
+        if config.queued.is_empty() && !config.endpoints.all().iter().any(|it| it.is_trial) {
+            return Ok(());
+        }
+        let (limit, request) = (config.decoded_bytes_max, request.clone());
+        let is_malformed = self.with_reader(ReaderPlace::of(request.body()), move |reader| {
+            reader.decoder.is_malformed(request.body(), limit)
+        });
+        if is_malformed.await { Err(Refusal::BodyMalformed) } else { Ok(()) }
     }
 
     /// Borrows everything that sending a request upstream needs: endpoints, connection pool,

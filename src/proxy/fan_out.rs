@@ -218,12 +218,12 @@ fn discard(context: &SendContext<'_>, answer: SourceAnswer) {
 /// Maps a failure to send to the error response for the source.
 pub fn refusal_for_send_error(error: SendError) -> Refusal {
     match error {
-        SendError::Unreachable | SendError::Tls(_) | SendError::Proxy(_) => {
+        SendError::Unreachable(_) | SendError::Tls(_) | SendError::Proxy(_) => {
             Refusal::EndpointUnreachable
         }
         SendError::NoCredentials => Refusal::EndpointLacksCredentials,
         SendError::Unreadable => Refusal::EndpointUnreadable,
-        SendError::TimedOut => Refusal::EndpointTimedOut,
+        SendError::TimedOut(_) => Refusal::EndpointTimedOut,
         SendError::NotLeading => Refusal::NoLeader,
         SendError::Redirected => Refusal::EndpointRedirects,
         SendError::Head(error) => Refusal::Head(error),
@@ -254,16 +254,11 @@ impl EndpointResult {
         let retry_after = delivery.retry_after(to);
         let cause = match (delivery.status(), &delivery.result) {
             (None, Err(error)) => error.is_final().then_some(LossCause::Rejected),
-            (Some(WriteStatus::Rejected), _) => Some(LossCause::Rejected),
-            (Some(WriteStatus::Denied | WriteStatus::TooLarge), _) => Some(LossCause::Denied),
-            (Some(WriteStatus::Throttled), _) if retry_owner == RetryOwner::Source => {
-                Some(LossCause::Throttled)
-            }
-            (Some(WriteStatus::Throttled), _) => {
+            (Some(WriteStatus::Throttled), _) if retry_owner == RetryOwner::Ledger => {
                 to.on_throttling(request, delivery.message());
                 None
             }
-            (Some(WriteStatus::Taken | WriteStatus::Failed) | None, _) => None,
+            (status, _) => status.and_then(LossCause::of),
         };
         if let Some(cause) = cause {
             to.on_lost(request, cause, delivery.message());

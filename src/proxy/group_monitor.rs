@@ -1,12 +1,13 @@
 //! What the ticker remembers about one group: each source's request gaps and clock offset.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::base::limits::{PAUSE_HISTORY_MIN, RESTART_PROMOTION_GRACE};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::clock_offset::{ClockOffset, describe_clock_skew};
 use crate::election::expiry::{Expiry, PauseHistory, Presence};
-use crate::election::group_state::GroupState;
+use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Cause, GroupView, NodeRole};
 use crate::election::lost_standby::StandbyTracker;
 use crate::election::promotion::{Candidate, GroupSnapshot, WantedSource};
@@ -24,6 +25,8 @@ pub struct GroupMonitor {
     promoted: Option<SourceId>,
     /// Tracks the live sources, to detect that the group has lost its last standby.
     standby_tracker: StandbyTracker,
+    /// From the first write on, sources that only read are no candidates.
+    has_writers: bool,
 }
 
 /// What the ticker has observed about one source: its push pattern and its clock.
@@ -75,9 +78,12 @@ impl GroupMonitor {
     pub fn update(&mut self, group: &GroupState, now: Millis) {
         self.is_lead_certain = group.is_lead_certain(now);
 
+        if !self.has_writers && group.has_writers() {
+            (self.has_writers, self.standby_tracker) = (true, StandbyTracker::default());
+        }
         self.candidates.clear();
-        let may_reconnect = group.is_in_reconnect_grace(now);
-        for source in &group.sources().all {
+        let (may_reconnect, has_writers) = (group.is_in_reconnect_grace(now), self.has_writers);
+        for source in group.sources().all.iter().filter(|it| !(has_writers && it.is_reader())) {
             let mut presence = source_presence(source, may_reconnect);
             // Skip a source that has not sent a complete request yet.
             if presence.last_heard == Millis(0) {
@@ -138,7 +144,12 @@ impl GroupMonitor {
     }
 
     /// Publishes whether the group has lost its last standby. Only the leader sees all sources.
-    pub fn publish_lost_standby(&mut self, group: &GroupState, expiry: &Expiry, now: Millis) {
+    pub fn publish_lost_standby(
+        &mut self,
+        (group, groups): (&Arc<GroupState>, &GroupRegistry),
+        expiry: &Expiry,
+        now: Millis,
+    ) {
         if group.view().role != NodeRole::Leader {
             self.standby_tracker = StandbyTracker::default();
             return group.set_lost_standby(None);
@@ -156,7 +167,12 @@ impl GroupMonitor {
             }
         }
         if self.standby_tracker.has_missing_sources(&live) {
-            self.standby_tracker.forget(&group.seats.moved());
+            let seats = groups.seats_of(&groups.first_seat(group));
+            for other in seats.iter().filter(|it| it.id != group.id) {
+                let moved =
+                    Vec::from_iter(other.sources().all.iter().map(|it| it.name.without_port()));
+                self.standby_tracker.forget(&moved);
+            }
         }
         group.set_lost_standby(self.standby_tracker.on_tick(live, known, now));
     }

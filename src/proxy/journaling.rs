@@ -312,7 +312,7 @@ async fn post(
     let config = core.config();
     let context = core.send_context(&config);
     let sent = exchange::relay(&context, slot, (to, COPIES_CONNECTION), outgoing).await;
-    let (mut conn, answer) = sent.map_err(|_| "it can't be reached")?;
+    let (mut conn, answer) = sent.map_err(|error| format!("it {error}"))?;
     let mut taken = Ok(());
     if answer.status != 204 {
         exchange::await_error_message(&context, slot, &mut conn, &answer).await;

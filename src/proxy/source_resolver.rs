@@ -28,11 +28,19 @@ use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::{Core, LastRelayToken};
 use crate::runtime::metrics::Counter;
 use crate::upstream::known_sources::SourceNames;
+use crate::upstream::loss_list::GroupLabels;
 use crate::wire::http::credentials::{CredentialReader, Credentials};
 use crate::wire::http::forwarded;
 use crate::wire::http::head::{Head, Parameters, Persistence};
 use crate::wire::http::reply::Refusal;
+use crate::wire::remote_write::announcement::Intent;
 use crate::wire::remote_write::replica_labels::{ReplicaValue, Tally};
+
+/// A relaying node reads a connection's requests for a usual scrape interval, to see whether any
+/// series has a replica label of its own. It has to know that if it comes to lead.
+const RELAYED_READ_FOR: Millis = Millis(30_000);
+/// Afterwards it reads one request this often, for its source's name and newest credentials.
+const RELAYED_READ_EVERY: Millis = Millis(60_000);
 
 /// The source behind one connection.
 pub struct SourceResolver {
@@ -71,6 +79,11 @@ pub struct SourceResolver {
     /// The replica label value of the previous request's sender. Cleared when the head names
     /// another client.
     sender_value: Option<ReplicaValue>,
+    /// When a request's replica labels were first and last read.
+    labels_read: Option<[Millis; 2]>,
+    /// Not all series of this connection have had the same replica labels. Never reset: if both kinds
+    /// of relay token took turns, the leader would take the connection for a balancer's.
+    has_mixed_labels: bool,
     /// The identity rules have changed since the replica was last identified.
     has_new_rules: bool,
     login: VerifiedIdentity,
@@ -81,6 +94,8 @@ pub struct SourceResolver {
     is_mirror: bool,
     /// The registered group and source for `claimed`, set once a request is complete.
     resolved: Option<ResolvedSource>,
+    /// The current request only reads, in a group that has writers. It is no sign of life.
+    is_passing_read: bool,
     /// The token for requests that this node relays.
     own_relay_token: LastRelayToken,
 }
@@ -216,11 +231,14 @@ impl SourceResolver {
             identity_from_head: None,
             replica: None,
             sender_value: None,
+            labels_read: None,
+            has_mixed_labels: false,
             has_new_rules: false,
             login: VerifiedIdentity::default(),
             credentials: CredentialReader::default(),
             is_shared_connection: false,
             resolved: None,
+            is_passing_read: false,
             own_relay_token: RefCell::default(),
         }
     }
@@ -278,6 +296,7 @@ impl SourceResolver {
 
     /// Finds the source that a head names.
     pub fn identify(&mut self, head: &Head<'_>) -> Result<(), Refusal> {
+        self.is_passing_read = false;
         let config = self.core.config();
         let tenant_lines = || head.lines_named(&config.identity_config.tenant_headers.names);
         let token = head.relay_token.filter(|_| config.relay.is_some()).unwrap_or_default();
@@ -322,13 +341,16 @@ impl SourceResolver {
             let is_same_client = |before: &ClaimedIdentity| {
                 (&before.group, &before.name) == (&claimed.group, &claimed.name)
             };
-            if has_new_rules || !self.identity_from_head.as_ref().is_some_and(is_same_client) {
+            let is_same_client = self.identity_from_head.as_ref().is_some_and(is_same_client);
+            if has_new_rules || !is_same_client {
                 self.sender_value = None;
+                self.own_relay_token.take();
             }
             self.has_new_rules |= has_new_rules;
             // Until its body is read, a request comes from the same replica as the last one.
             let named = claimed.of_replica(self.replica.as_ref(), self.peer, self.connection);
-            self.claim(named, has_new_rules);
+            // A connection that has carried only metadata has borrowed a replica's name.
+            self.claim(named, has_new_rules || is_same_client && self.replica.is_none());
             self.identity_from_head = Some(claimed);
         }
         self.forwarded = forwarded;
@@ -346,6 +368,27 @@ impl SourceResolver {
     pub fn has_labels_removed(&self) -> bool {
         let is_named = |it: &ClaimedIdentity| it.login_of_unnamed.is_none();
         self.identity_from_head.as_ref().is_some_and(|it| it.hop == Hop::FromNode && is_named(it))
+    }
+
+    /// Returns whether relayed requests keep their replica labels, for the leader to name the source.
+    /// Leaders of all releases do that if the relay token has only an address.
+    pub fn leaves_labels_to_leader(&self) -> bool {
+        let has_only_address = |it: &ClaimedIdentity| {
+            matches!(it.name, SourceName::Address(..))
+                && it.login_of_unnamed.as_deref() == Some("")
+                && it.hop == Hop::FromSource
+        };
+        !(self.has_mixed_labels || self.is_mirror || self.identity_config.replica_labels.is_empty())
+            && self.identity_from_head.as_ref().is_some_and(has_only_address)
+    }
+
+    /// Returns whether the connection's replica is known well enough to relay a request unread.
+    pub fn knows_replica(&self) -> bool {
+        let is_known = |[first, last]: [Millis; 2]| {
+            last.since(first) >= RELAYED_READ_FOR
+                && self.core.cached_now().since(last) < RELAYED_READ_EVERY
+        };
+        self.sender_value.is_some() && self.labels_read.is_some_and(is_known)
     }
 
     /// Finds the senders of a request with these replica labels, the main one first. A request without series
@@ -367,20 +410,30 @@ impl SourceResolver {
         };
         let found =
             self.core.lock(&self.core.groups.replica_values).await.on_request(tallies, &context);
+        self.labels_read = Some([self.labels_read.map_or(context.now, |it| it[0]), context.now]);
+        let sender = found.senders.first().and_then(Sender::value);
+        let mut values = tallies.iter().map(|it| &it.value).chain(context.connection);
+        if !self.has_mixed_labels && values.any(|it| Some(it) != sender) {
+            self.has_mixed_labels = true;
+            self.own_relay_token.take();
+        }
         if found.was_misnamed {
             self.replica = None;
         }
-        self.sender_value = found.senders.first().and_then(Sender::value).cloned();
+        self.sender_value = sender.cloned();
         found.senders
     }
 
     /// Names the source after the replica labels of its samples, unless it already has a name.
     /// `sender` is `None` for a request without samples, such as Prometheus' metadata, which is
-    /// attributed to the previous request's replica. Returns false if no source is known for it.
+    /// attributed to the previous request's replica, or else to one of its group's. Returns false if
+    /// the group has none.
     pub fn on_replica(&mut self, sender: Option<Sender>) -> bool {
         let Some(identity_from_head) = &self.identity_from_head else { return true };
         if sender.is_none() {
-            return self.replica.is_some() || identity_from_head.login_of_unnamed.is_none();
+            return self.replica.is_some()
+                || identity_from_head.login_of_unnamed.is_none()
+                || self.claim_any_replica().is_some();
         }
         let has_new_rules = std::mem::take(&mut self.has_new_rules);
         if has_new_rules || self.replica != sender {
@@ -390,6 +443,22 @@ impl SourceResolver {
             self.claim(named, has_new_rules || had_no_name);
         }
         true
+    }
+
+    /// Adopts the identity of a named source of the group. One with the request's
+    /// address and weight comes first.
+    fn claim_any_replica(&mut self) -> Option<()> {
+        let own = self.identity_from_head.clone()?;
+        let group = self.core.groups.all().get(&own.group)?.clone();
+        let sources = group.sources();
+        let named = sources.all.iter().filter(|it| matches!(it.name, SourceName::Named(_)));
+        let source = named.max_by_key(|it| {
+            let HeardSource { address, weight, .. } = it.heard();
+            (it.is_live(), address.ip() == own.address.ip(), weight == own.weight)
+        })?;
+        let (name, weight) = (source.name.clone(), source.heard().weight);
+        self.claim(ClaimedIdentity { name, weight, login_of_unnamed: None, ..own }, true);
+        Some(())
     }
 
     /// Adopts an identity. `is_renamed` means that a new name still denotes the same sender, and is
@@ -454,8 +523,7 @@ impl SourceResolver {
                 let RelayToken { client, group, source, weight, .. } = token;
                 let claimed = ClaimedIdentity {
                     group,
-                    // A node of an older release, or without replica labels configured, has left
-                    // the labels in the samples.
+                    // The node has left the replica labels in the samples.
                     login_of_unnamed: matches!(source, SourceName::Address(..)).then(String::new),
                     name: source,
                     weight,
@@ -514,7 +582,12 @@ impl SourceResolver {
     /// Returns the token for requests that this node relays, or `None` outside a cluster.
     pub fn own_relay_token(&self) -> Option<Rc<[u8]>> {
         self.core.relay_token(&self.own_relay_token, |node| {
-            let ClaimedIdentity { group, name, weight, address, .. } = self.claimed.clone()?;
+            let named = if self.leaves_labels_to_leader() {
+                &self.identity_from_head
+            } else {
+                &self.claimed
+            };
+            let ClaimedIdentity { group, name, weight, address, .. } = named.clone()?;
             Some(RelayToken { node, client: address, group, source: name, weight })
         })
     }
@@ -540,9 +613,22 @@ impl SourceResolver {
     }
 
     /// Handles a complete request: registers its source if it is new, then decides the route.
-    pub fn on_request(&mut self, payload: Payload) -> Result<RouteDecision, Refusal> {
+    pub fn on_request(
+        &mut self,
+        payload: Payload,
+        intent: Intent,
+    ) -> Result<RouteDecision, Refusal> {
+        let has_writers = |it: &ClaimedIdentity| self.core.groups.has_writers(&it.group);
+        if intent == Intent::Read && self.claimed.as_ref().is_some_and(has_writers) {
+            return self.on_passing_read();
+        }
         self.attach()?;
         let source = self.source();
+        if source.on_intent(intent)
+            && let Some(reader) = self.group().promoted_reader()
+        {
+            self.core.publish(self.group(), Event::Left(reader));
+        }
         if self.is_shared_connection {
             source.on_shared_connection();
         }
@@ -557,6 +643,28 @@ impl SourceResolver {
             source.credentials.on_request(self.credentials.fingerprints(), now);
         }
         self.decide(payload)
+    }
+
+    /// Routes a read in a group that has writers. It makes no source, keeps none alive and promotes
+    /// none: a balancer's health check would otherwise pass for a standby.
+    fn on_passing_read(&mut self) -> Result<RouteDecision, Refusal> {
+        self.is_passing_read = true;
+        let ClaimedIdentity { group, name, .. } =
+            self.claimed.as_ref().expect("a head came before");
+        if !self.core.groups.is_writer(group, name) {
+            let role = self.core.groups.all().get(group).map(|it| it.view().role);
+            self.resolved = None;
+            return match role.is_some_and(NodeRole::is_leaderless) {
+                true => Err(Refusal::NoLeader),
+                false => Ok(RouteDecision::AnswerOnly),
+            };
+        }
+        self.attach()?;
+        match self.judge(Payload::Other) {
+            RouteDecision::Elect => Ok(RouteDecision::AnswerOnly),
+            RouteDecision::Relay(_) if self.is_relayed() => Err(Refusal::NotLeader),
+            route => Ok(route),
+        }
     }
 
     /// Looks up or registers the source, and finds its current seat.
@@ -633,6 +741,13 @@ impl SourceResolver {
         &self.resolved().source
     }
 
+    /// Returns the group that the last head names, if this node knows that group.
+    pub fn group_labels(&self) -> Option<GroupLabels> {
+        let name = &self.claimed.as_ref()?.group;
+        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        self.core.groups.all().contains_key(name).then(|| (text(&name.tenant), text(&name.group)))
+    }
+
     /// Returns the newest sample timestamp of the last request's source.
     pub fn newest_sample(&self) -> Option<UnixMillis> {
         self.resolved.as_ref()?.source.newest_sample()
@@ -663,7 +778,7 @@ impl SourceResolver {
     /// Records that the source got a response, and how it is expected to react, for example by
     /// retrying.
     pub fn on_answered(&self, effect: SenderReaction) {
-        if let Some(resolved) = &self.resolved {
+        if let Some(resolved) = self.resolved.as_ref().filter(|_| !self.is_passing_read) {
             resolved.source.on_answered(self.core.handle.index, self.core.now(), effect);
         }
     }
@@ -686,7 +801,7 @@ impl SourceResolver {
 
     /// Records whether the connection stays open after a response.
     pub fn on_connection(&self, persistence: Persistence) {
-        if let Some(resolved) = &self.resolved {
+        if let Some(resolved) = self.resolved.as_ref().filter(|_| !self.is_passing_read) {
             resolved.source.on_connection(persistence);
         }
     }

@@ -135,7 +135,7 @@ impl Ticker {
                 monitor.publish_silence_limits(group, &self.settings.expiry);
                 self.log_clocks(group, monitor);
                 if may_elect {
-                    monitor.publish_lost_standby(group, &self.settings.expiry, now);
+                    monitor.publish_lost_standby((group, &self.groups), &self.settings.expiry, now);
                 }
             }
             if may_elect {
@@ -167,6 +167,7 @@ impl Ticker {
     /// Replaces the promoted source if another should take over or, on a health tick, if it is
     /// silent.
     fn elect(&self, group: &Arc<GroupState>, monitor: &GroupMonitor, now: Millis, is_tick: bool) {
+        self.publish(group, group.promoted_reader().map(|it| (Event::Left(it), Millis(0))));
         let wanted = self.wanted_source(group, now);
         let snapshot = |view| monitor.snapshot(view, wanted, now, self.clock.unix_now());
         let event = snapshot(**group.view())
@@ -227,10 +228,14 @@ impl Ticker {
         };
         group.forget(|source| {
             let candidate = candidates.iter().find(|c| c.heard.source == source.id);
+            let is_no_candidate = || {
+                source.presence().last_heard == Millis(0)
+                    || source.is_reader() && group.has_writers()
+            };
             // `forget` keeps a connected source regardless of this result.
             Some(source.id) != promoted
                 && !source.was_inherited_within(span, now)
-                && candidate.map_or_else(|| source.presence().last_heard == Millis(0), is_over)
+                && candidate.map_or_else(is_no_candidate, is_over)
         });
     }
 

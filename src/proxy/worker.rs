@@ -155,6 +155,7 @@ fn new_core(
         password_checker: start.password_checker,
         password_checks,
         tls_faults_logged: RefCell::default(),
+        turned_away_log_limit: Default::default(),
         zstd_refused_by: RefCell::default(),
         conn_pool: ConnPool::default(),
         name: format!("core {}", handle.index),
@@ -293,6 +294,16 @@ fn serve_connection(core: &Rc<Core>, read_pool: Rc<ReadPool>, accepted: Accepted
 pub fn cpus() -> Vec<usize> {
     let Ok(set) = rustix::thread::sched_getaffinity(None) else { return Vec::new() };
     (0..rustix::thread::CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect()
+}
+
+/// Returns whether this process has been given only some of the machine's processors.
+pub fn is_confined(cpus: &[usize]) -> bool {
+    let online = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap_or_default();
+    let count = |range: &str| {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        Some(last.parse::<usize>().ok()?.checked_sub(first.parse().ok()?)? + 1)
+    };
+    cpus.len() < online.trim().split(',').filter_map(count).sum()
 }
 
 /// Pins the current thread to `cpu`, if one is given.

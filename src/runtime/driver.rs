@@ -2,6 +2,7 @@
 //!
 //! The only reliable test is to build the ring: containers often forbid the call, and older kernels
 //! refuse the flags. The default flags are never used, because they cost a quarter more CPU.
+//! `SO_BUSY_POLL` and a plain `send(2)` gain nothing measurable over loopback.
 
 use std::future::Future;
 use std::io;

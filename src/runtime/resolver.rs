@@ -81,8 +81,20 @@ impl ResolvedAddresses {
     }
 }
 
+/// Lets the families take turns, so that a dead one delays a connection only once.
+fn alternating(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let (mut ordered, mut counts) = (addresses, [0, 0]);
+    let first = ordered.first().map(SocketAddr::is_ipv4);
+    ordered.sort_by_cached_key(|it| {
+        let family = usize::from(Some(it.is_ipv4()) != first);
+        counts[family] += 1;
+        (counts[family], family)
+    });
+    ordered
+}
+
 fn look_up(host: &str, port: u16, found: &ArcSwap<Vec<SocketAddr>>) -> io::Result<()> {
-    let addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
+    let addresses = alternating((host, port).to_socket_addrs()?.collect());
     if addresses.is_empty() {
         return Err(io::Error::from(io::ErrorKind::NotFound));
     }
@@ -90,4 +102,16 @@ fn look_up(host: &str, port: u16, found: &ArcSwap<Vec<SocketAddr>>) -> io::Resul
         found.store(Arc::new(addresses));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_families_of_a_hosts_addresses_take_turns() {
+        let all = ["[::1]:1", "[::2]:1", "[::3]:1", "127.0.0.1:1", "127.0.0.2:1"];
+        let all = all.map(|it| it.parse().expect("an address"));
+        assert_eq!(alternating(all.to_vec()), [0, 3, 1, 4, 2].map(|it| all[it]));
+    }
 }

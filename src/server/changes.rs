@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_change_is_named_all_at_once_and_what_can_is_told() {
+    fn what_cannot_change_is_named_all_at_once_and_what_can_is_reported() {
         let before = config(|_| {});
         assert_eq!(between(&before, &before.clone()), ConfigChanges::default());
         let now = config(|cli| {

@@ -54,13 +54,17 @@ pub fn cluster_setup(
     }
     // Other nodes relay requests to the first listener that they can reach. A wildcard address is
     // replaced by the advertised IP.
-    let is_reached = |at: &&SocketAddr| !at.ip().is_loopback() || advertise.ip().is_loopback();
+    let is_reached = |at: &&SocketAddr| match at.ip().is_unspecified() {
+        true => at.is_ipv6() || advertise.is_ipv4(),
+        false => !at.ip().is_loopback() || advertise.ip().is_loopback(),
+    };
     let public = |at: &SocketAddr| match at.ip().is_unspecified() {
         true => SocketAddr::new(advertise.ip(), at.port()),
         false => *at,
     };
     let Some(at) = listen.iter().find(is_reached).map(public) else {
-        let why = "the other nodes can't reach any --listen address: all are loopback";
+        let why = "the other nodes can't reach any --listen address: all are loopback, \
+                   or 0.0.0.0 although this node advertises IPv6";
         return Err(fault(io::Error::other(why)));
     };
     let generation = u64::try_from(clock.unix_now().0).unwrap_or_default();

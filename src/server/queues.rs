@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use super::start_error::StartError;
 use crate::admin::state::{AdminState, EndpointQueue};
 use crate::base::limits::QUEUE_RETIRE_MAX;
+use crate::base::text::counted;
 use crate::base::time::Millis;
 use crate::config::Config;
 use crate::config::endpoint::EndpointSetting as Setting;
@@ -170,8 +171,9 @@ impl ActiveQueue {
         let (name, dir) = (&self.endpoint.name, self.setting.dir.display());
         (records > 0).then(|| {
             format!(
-                "{dir} has {records} requests of endpoint '{name}' left, which was removed: they \
-                 are sent when an endpoint is given that queue again"
+                "{dir} has {} of endpoint '{name}' left, which was removed: the \
+                 queue is sent when an endpoint is given it again",
+                counted(records, "request")
             )
         })
     }

@@ -17,6 +17,7 @@ use super::queues::{self, ActiveQueue, RetiringQueue};
 use super::{changes, thread_settings};
 use crate::admin::state::{AdminState, Upstreams};
 use crate::base::limits::RELOAD_TIMEOUT;
+use crate::base::text::counted;
 use crate::base::time::Millis;
 use crate::config::Config;
 use crate::config::queue::Delivery;
@@ -84,7 +85,7 @@ impl Reloader {
         let log = &admin_state.log;
         let ready = self.prepare(&state);
         // Check again: a shutdown may have begun while the files were read.
-        match ready.and_then(|ready| self.check_running().map(|()| ready)) {
+        match ready.and_then(|ready| self.unless_ending(ready)) {
             Ok(ready) => {
                 let warnings = ready.config.warnings.iter().cloned();
                 for warning in warnings.chain(thread_settings::descriptor_warning(&ready.config)) {
@@ -140,6 +141,15 @@ impl Reloader {
             // The thread has no panics of its own.
             let _ = thread.join();
         }
+    }
+
+    /// Passes a prepared reload on, or closes its new queues if the process is shutting down.
+    fn unless_ending(&self, ready: PreparedReload) -> Result<PreparedReload, Vec<String>> {
+        let Err(faults) = self.check_running() else { return Ok(ready) };
+        let AdminState { clock, log, .. } = &*self.admin_state;
+        let deadline = clock.now().after(self.shutdown_timeout());
+        ready.queues.into_iter().for_each(|queue| queue.stop(deadline, log));
+        Err(faults)
     }
 
     /// Returns an error if the process is shutting down.
@@ -282,9 +292,10 @@ impl Reloader {
         let deadline = admin_state.clock.now().after(self.shutdown_timeout());
         queue.into_iter().for_each(|queue| queue.stop(deadline, &admin_state.log));
         let left = handle.map_or(0, |(_, queue)| queue.depth().records());
-        admin_state
-            .log
-            .info(&format!("queue of endpoint '{name}' closed, with {left} requests in it"));
+        admin_state.log.info(&format!(
+            "queue of endpoint '{name}' closed, with {} in it",
+            counted(left, "request")
+        ));
         let mut state = self.lock();
         state.retiring.retain(|it| !is_it(it));
         admin_state.upstreams.store(Arc::new(state.upstreams_for_status()));

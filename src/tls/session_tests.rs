@@ -163,7 +163,7 @@ fn only_behind_a_close_notify_the_end_of_the_socket_is_an_end() {
 }
 
 #[test]
-fn what_is_not_tls_is_told_from_tls_that_breaks() {
+fn what_is_not_tls_is_distinguished_from_tls_that_breaks() {
     let (config, _) = configs(VERSIONS[0]);
     let not_tls: [&[u8]; 3] = [
         b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n",
@@ -214,7 +214,7 @@ fn the_next_connection_resumes_the_last() {
 }
 
 #[test]
-fn a_certificate_for_another_name_is_refused_and_the_server_is_told() {
+fn a_certificate_for_another_name_is_refused_and_the_server_learns_why() {
     for version in VERSIONS {
         let (client, server) = configs(version);
         let mut pair = Pair::new(start(&client, "other"), &server, 100);

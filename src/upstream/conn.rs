@@ -64,6 +64,8 @@ pub enum Destination {
 /// A connection to an endpoint or to another node.
 pub struct UpstreamConn {
     pub destination: Destination,
+    /// The address that was dialled, for error messages.
+    pub peer: SocketAddr,
     pub reader: UpstreamReader,
     pub writer: UpstreamWriter,
     /// The last request was written completely.
@@ -109,7 +111,7 @@ struct TlsReader {
 impl UpstreamConn {
     /// Wraps a fresh connection without TLS.
     pub fn new(
-        to: Destination,
+        to: (Destination, SocketAddr),
         stream: TcpStream,
         second: Option<DirectWriteHandle>,
     ) -> UpstreamConn {
@@ -117,11 +119,19 @@ impl UpstreamConn {
     }
 
     /// Wraps a fresh connection that has to complete the TLS handshake first.
-    pub fn over_tls(to: Destination, stream: TcpStream, session: TlsSession) -> UpstreamConn {
+    pub fn over_tls(
+        to: (Destination, SocketAddr),
+        stream: TcpStream,
+        session: TlsSession,
+    ) -> UpstreamConn {
         UpstreamConn::with(to, stream, WriteMode::Tls(Rc::new(RefCell::new(session))))
     }
 
-    fn with(destination: Destination, stream: TcpStream, mode: WriteMode) -> UpstreamConn {
+    fn with(
+        (destination, peer): (Destination, SocketAddr),
+        stream: TcpStream,
+        mode: WriteMode,
+    ) -> UpstreamConn {
         let (read, half) = stream.into_split();
         let tls = match &mode {
             WriteMode::Plain(_) => None,
@@ -132,7 +142,13 @@ impl UpstreamConn {
         };
         let socket = ReadSocket { half: Some(read), pending: None };
         let reader = UpstreamReader { bytes: Vec::with_capacity(FIRST_READ_BYTES), socket, tls };
-        UpstreamConn { destination, reader, writer: UpstreamWriter { half, mode }, wrote_all: true }
+        UpstreamConn {
+            destination,
+            peer,
+            reader,
+            writer: UpstreamWriter { half, mode },
+            wrote_all: true,
+        }
     }
 
     /// Returns the bytes of the head that has just been read.
@@ -505,7 +521,7 @@ mod tests {
                 let bytes = Arc::new([b"...".to_vec(), body.clone(), b"...".to_vec()].concat());
                 let written = driver::run(choice, |driver| async move {
                     let (stream, second) = dial(address, driver).await?;
-                    let to = Destination::Node(address, 0);
+                    let to = (Destination::Node(address, 0), address);
                     let mut conn = UpstreamConn::new(to, stream, Some(second));
                     conn.writer.write_all(Some(front), bytes, range).await
                 });

@@ -12,8 +12,11 @@
 //! is restarting.
 
 use std::cell::OnceCell;
+use std::sync::PoisonError;
 
 use crate::base::limits::RETRY_AFTER_MAX;
+use crate::base::source_key::SourceKey;
+use crate::base::text::counted;
 use crate::base::time::Millis;
 use crate::runtime::metrics::{AnswerClass, Counter};
 use crate::upstream::conn::{Destination, UpstreamConn};
@@ -28,6 +31,7 @@ use crate::upstream::redirect;
 use crate::wire::http::answer::{self, AnswerHead, RequestMethod, WriteStatus, has_written_counts};
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::rewrite::HeadForm;
+use crate::wire::remote_write::converted::ConvertedHistograms;
 use crate::wire::remote_write::encoding::Encoding;
 use crate::wire::remote_write::invalid_series::{self, Repaired};
 use crate::wire::remote_write::protocol::Protocol;
@@ -153,7 +157,7 @@ fn log_invalid_series(to: Recipient<'_>, (status, text): (u16, &str), repaired: 
     let (name, named) = (&endpoint.name, named.join(", "));
     to.context.log.warn(&format!(
         "endpoint '{name}' answered {status} ({text}) and took all but {series} series of a request, \
-         {samples} samples dropped: {named}{more}"
+         {} dropped: {named}{more}", counted(*samples, "sample")
     ));
 }
 
@@ -241,8 +245,24 @@ impl<'r> RequestFormats<'r> {
 
     /// Returns the request converted to remote write 1.0, or `None` if its body can't be decoded.
     fn version_1(&self, to: Recipient<'_>) -> Option<&WriteRequest> {
-        let write = || self.request.in_version_1(to.context.decoded_bytes_max).ok();
-        self.in_version_1.get_or_init(write).as_ref()
+        self.in_version_1.get_or_init(|| self.convert(to)).as_ref()
+    }
+
+    /// Converts the request. Threads take turns only once a sender has had custom buckets.
+    fn convert(&self, to: Recipient<'_>) -> Option<WriteRequest> {
+        let (limit, key) = (to.context.decoded_bytes_max, self.request.source());
+        let shared = &to.endpoint().history.converted_histograms;
+        let lock = || shared.lock().unwrap_or_else(PoisonError::into_inner);
+        if lock().is_empty() {
+            let mut own = ConvertedHistograms::default();
+            let converted = self.request.in_version_1(limit, own.of_tenant(0)).ok();
+            if own.is_empty() {
+                return converted;
+            }
+        }
+        let known = to.context.sources.find(key);
+        let tenant = known.map_or(key, |it| SourceKey::of(&[&it.names.tenant, &it.names.group]));
+        self.request.in_version_1(limit, lock().of_tenant(tenant.0)).ok()
     }
 
     async fn send_version_1(&self, to: Recipient<'_>) -> WriteResult {

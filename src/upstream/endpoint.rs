@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwapOption;
 
@@ -25,6 +25,7 @@ use crate::upstream::loss_list::{Loss, LossCause, LossList};
 use crate::upstream::redirect_servers::Redirects;
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::rewrite::Route;
+use crate::wire::remote_write::converted::ConvertedHistograms;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// One endpoint, shared by all threads. A reload that changes it makes a new one.
@@ -97,6 +98,8 @@ impl LastError {
 pub struct AnswerHistory {
     pub zstd_unsupported: UnsupportedFormat,
     pub version_2_unsupported: UnsupportedFormat,
+    /// The histograms that the endpoint has got as classic series, since it takes only 1.0.
+    pub converted_histograms: Mutex<ConvertedHistograms>,
     /// Requests that have failed at this endpoint and await a retry.
     pub waiting: WaitingRequests,
     pub invalid_series_log_limit: LogRateLimit,
@@ -504,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn trouble_is_shown_for_a_minute_and_noted_once_a_second() {
+    fn an_outage_is_shown_for_a_minute_and_noted_once_a_second() {
         let last_error = LastError::default();
         let note = |now, text: &str| last_error.note(Millis(now), || text.to_owned());
         assert_eq!(last_error.recent(Millis(0)), None);

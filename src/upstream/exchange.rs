@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::pin::pin;
@@ -23,7 +24,9 @@ use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{Destination, EndpointId, UpstreamConn, dial};
+use crate::upstream::dials::{Dialled, Dials};
 use crate::upstream::endpoint::{Endpoint, Recipient, SendContext};
+use crate::upstream::net_error::{NetError, Operation, Reason};
 use crate::wire::http::answer::{
     self, AnswerFraming, AnswerHead, ParsedAnswer, RequestMethod, WriteStatus,
 };
@@ -37,7 +40,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
     /// No address accepted a connection, or the connection broke before a response.
-    Unreachable,
+    Unreachable(NetError),
     Tls(TlsFault),
     /// The outbound proxy refused with this status.
     Proxy(u16),
@@ -47,7 +50,7 @@ pub enum SendError {
     /// The answer is not HTTP.
     Unreadable,
     /// The endpoint did not connect, read or answer in time.
-    TimedOut,
+    TimedOut(NetError),
     /// This node lost the lead before the request was sent or resent.
     NotLeading,
     /// The endpoint sent a redirect that can't be followed.
@@ -59,6 +62,16 @@ pub enum SendError {
 }
 
 impl SendError {
+    /// Returns the error for a connection that could not be made, broke, or stayed silent.
+    fn of_network(operation: Operation, peer: SocketAddr, reason: Reason) -> SendError {
+        let error = NetError::At(operation, peer, reason);
+        if reason == Reason::TimedOut {
+            SendError::TimedOut(error)
+        } else {
+            SendError::Unreachable(error)
+        }
+    }
+
     /// Returns whether the request itself is at fault, so that a retry can't help.
     pub fn is_final(self) -> bool {
         matches!(self, SendError::Head(_) | SendError::NotConvertible)
@@ -69,12 +82,12 @@ impl SendError {
 impl fmt::Display for SendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SendError::Unreachable => f.write_str("can't be reached"),
+            SendError::Unreachable(error) => write!(f, "can't be reached: {error}"),
             SendError::Tls(fault) => write!(f, "fails: {fault}"),
             SendError::Proxy(status) => write!(f, "can't be reached: its proxy answers {status}"),
             SendError::NoCredentials => f.write_str("waits for new credentials"),
             SendError::Unreadable => f.write_str("answers something that is not HTTP"),
-            SendError::TimedOut => f.write_str("does not answer in time"),
+            SendError::TimedOut(error) => write!(f, "does not answer in time: {error}"),
             SendError::NotLeading => f.write_str("was not asked, as this node has lost the lead"),
             SendError::Redirected => f.write_str("redirects, which is not followed"),
             SendError::Head(error) => write!(f, "can't be given the request's head ({error:?})"),
@@ -170,7 +183,7 @@ enum ExchangeResult {
     Answered(AnswerHead),
     /// The connection closed or broke before the first byte of a response. If it was reused, the
     /// endpoint may simply have closed it while idle.
-    Dead,
+    Dead(Reason),
     Failed(SendError),
 }
 
@@ -211,10 +224,10 @@ pub(super) async fn send_to(
 fn answer_class(result: &SendResult) -> Option<AnswerClass> {
     match result {
         Ok((_, answer)) => Some(AnswerClass::of_status(answer.status)),
-        Err(SendError::Unreachable | SendError::Proxy(_)) => Some(AnswerClass::Unreachable),
+        Err(SendError::Unreachable(_) | SendError::Proxy(_)) => Some(AnswerClass::Unreachable),
         Err(SendError::Tls(_)) => Some(AnswerClass::Tls),
         Err(SendError::Unreadable) => Some(AnswerClass::Unreadable),
-        Err(SendError::TimedOut) => Some(AnswerClass::Timeout),
+        Err(SendError::TimedOut(_)) => Some(AnswerClass::Timeout),
         Err(
             SendError::NotLeading
             | SendError::NoCredentials
@@ -275,7 +288,7 @@ async fn try_send(
         match exchange(context, slot, &mut conn, outgoing.clone(), now).await {
             ExchangeResult::Answered(answer) => return Ok((conn, answer)),
             ExchangeResult::Failed(error) => return Err(error),
-            ExchangeResult::Dead => context.counters.add(Counter::EndpointRetried, 1),
+            ExchangeResult::Dead(_) => context.counters.add(Counter::EndpointRetried, 1),
         }
     }
     let layout = outgoing.layout();
@@ -286,13 +299,13 @@ async fn try_send(
         }
         Destination::Redirected(id, _, number) => {
             let server = context.endpoints.of(id).redirects.server(number);
-            let server = server.ok_or(SendError::Unreachable)?;
+            let server = server.ok_or(SendError::Unreachable(NetError::NoAddress))?;
             connect_to_any(context, slot, to, server.address(), layout).await?
         }
         Destination::Node(node, _) => {
-            let tls = context.nodes_tls;
-            connect(context, slot, to, (node, tls, &WayOut::Direct), layout, NODE_CONNECT_TIMEOUT)
-                .await?
+            let (tls, due) = (context.nodes_tls, context.now().after(NODE_CONNECT_TIMEOUT));
+            let dialled = slot.within(due, BusyOrIdleWait::Busy, dial(node, context.driver)).await;
+            open(slot, to, (node, tls, &WayOut::Direct), reason_of(dialled), layout, due).await?
         }
     };
     if !may_send() {
@@ -301,15 +314,17 @@ async fn try_send(
     match exchange(context, slot, &mut conn, outgoing.clone(), context.now()).await {
         ExchangeResult::Answered(answer) => Ok((conn, answer)),
         ExchangeResult::Failed(error) => Err(error),
-        ExchangeResult::Dead => Err(broken_conn_error(&conn)),
+        ExchangeResult::Dead(reason) => Err(broken_conn_error(&conn, reason)),
     }
 }
 
 /// Classifies the failure of a new connection. TLS reports a rejected client certificate only at
 /// this point.
-fn broken_conn_error(conn: &UpstreamConn) -> SendError {
+fn broken_conn_error(conn: &UpstreamConn, reason: Reason) -> SendError {
     match conn.tls_fault() {
-        None | Some(TlsFault::Truncated) => SendError::Unreachable,
+        None | Some(TlsFault::Truncated) => {
+            SendError::of_network(Operation::Read, conn.peer, reason)
+        }
         Some(fault) => SendError::Tls(fault),
     }
 }
@@ -332,18 +347,12 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
         _ => format!("{}, {}", context.endpoints.of(id).name, context.thread_name),
     };
     match error {
-        Some(SendError::Unreachable) => {
-            context.log.warn(&format!("endpoint can't be reached ({place})"));
-        }
-        Some(error @ SendError::Proxy(_)) => {
-            context.log.warn(&format!("endpoint {error} ({place})"))
-        }
+        Some(
+            error @ (SendError::Unreachable(_) | SendError::TimedOut(_) | SendError::Proxy(_)),
+        ) => context.log.warn(&format!("endpoint {error} ({place})")),
         Some(SendError::Tls(fault)) => context.log.warn(&format!("{fault} ({place})")),
         Some(SendError::Unreadable) => {
             context.log.warn(&format!("endpoint's answer is not HTTP ({place})"));
-        }
-        Some(SendError::TimedOut) => {
-            context.log.warn(&format!("endpoint does not answer in time ({place})"));
         }
         // Redirects are logged elsewhere, and the other errors say nothing about the endpoint.
         Some(
@@ -363,13 +372,16 @@ pub async fn read_more(
     slot: &DeadlineSlot,
     due: Millis,
 ) -> Result<usize, SendError> {
-    match slot.within(due, BusyOrIdleWait::Busy, conn.reader.read_more()).await {
-        Err(Elapsed) => Err(SendError::TimedOut),
-        Ok(read) => read.map_err(|_| SendError::Unreachable),
-    }
+    let read = slot.within(due, BusyOrIdleWait::Busy, conn.reader.read_more()).await;
+    reason_of(read).map_err(|reason| SendError::of_network(Operation::Read, conn.peer, reason))
 }
 
-/// Tries all addresses in order until one accepts the connection.
+/// Returns the result of an operation with a deadline, or why it has failed.
+fn reason_of<T>(result: Result<io::Result<T>, Elapsed>) -> Result<T, Reason> {
+    result.map_err(|Elapsed| Reason::TimedOut)?.map_err(|error| Reason::from(&error))
+}
+
+/// Tries the addresses until one accepts the connection.
 async fn connect_to_any(
     context: &SendContext<'_>,
     slot: &DeadlineSlot,
@@ -378,18 +390,20 @@ async fn connect_to_any(
     layout: Layout,
 ) -> Result<UpstreamConn, SendError> {
     let addresses = resolved.now();
-    let mut error = SendError::Unreachable;
-    // The addresses share one timeout.
-    let each = context.remote_timeout(to).0 / addresses.len().max(1) as u64;
-    for address in addresses.iter() {
-        let timeout = Millis(each.max(1000));
-        match connect(context, slot, to, (*address, tls, way_out), layout, timeout).await {
+    let mut error = SendError::Unreachable(NetError::NoAddress);
+    let timeout = Millis(context.remote_timeout(to).0.max(1000));
+    let mut dials = Dials::new(&addresses, context.now().after(timeout));
+    // The addresses share one timeout for their handshakes too.
+    let each = Millis((timeout.0 / addresses.len().max(1) as u64).max(1000));
+    while let Some((address, dialled)) = dials.next((context.clock, context.driver), slot).await {
+        let due = context.now().after(each);
+        match open(slot, to, (address, tls, way_out), reason_of(dialled), layout, due).await {
             Ok(conn) => {
                 context.counters.add(Counter::EndpointConnections, 1);
                 return Ok(conn);
             }
-            Err(SendError::Unreachable) => {}
-            // The last specific error is kept.
+            // An error of TLS or of a proxy says more than that of another address.
+            Err(SendError::Unreachable(_)) if !matches!(error, SendError::Unreachable(_)) => {}
             Err(more) => error = more,
         }
     }
@@ -397,31 +411,28 @@ async fn connect_to_any(
     Err(error)
 }
 
-async fn connect(
-    context: &SendContext<'_>,
+/// Makes a connection of a dialled socket, with its tunnel and its TLS handshake.
+async fn open(
     slot: &DeadlineSlot,
     to: Destination,
     (address, tls, way_out): (SocketAddr, Option<&ClientTls>, &WayOut),
+    dialled: Result<Dialled, Reason>,
     layout: Layout,
-    timeout: Millis,
+    due: Millis,
 ) -> Result<UpstreamConn, SendError> {
-    let due = context.now().after(timeout);
-    let dialled = slot.within(due, BusyOrIdleWait::Busy, dial(address, context.driver)).await;
-    let (mut stream, second) = match dialled {
-        Ok(Ok(both)) => both,
-        Ok(Err(_)) => return Err(SendError::Unreachable),
-        Err(Elapsed) => return Err(SendError::TimedOut),
-    };
+    let failed = |reason| SendError::of_network(Operation::Dial, address, reason);
+    let (mut stream, second) = dialled.map_err(failed)?;
+    let to = (to, address);
     let Some(tls) = tls else {
         return Ok(UpstreamConn::new(to, stream, (layout == Layout::Apart).then_some(second)));
     };
     // The duplicate socket handle serves vectored writes, which are used only without TLS.
     drop(second);
     if let WayOut::Tunnel(proxy, host, port) = way_out {
-        let opened = Box::pin(open_tunnel(&mut stream, proxy.connect_head(host, *port)));
+        let opened = Box::pin(open_tunnel(&mut stream, address, proxy.connect_head(host, *port)));
         slot.within(due, BusyOrIdleWait::Busy, opened)
             .await
-            .map_err(|Elapsed| SendError::TimedOut)??;
+            .map_err(|Elapsed| failed(Reason::TimedOut))??;
     }
     let session = tls.session().map_err(SendError::Tls)?;
     // Boxed, because a handshake is rare and would enlarge the future of every request.
@@ -430,12 +441,18 @@ async fn connect(
 
 /// Opens a CONNECT tunnel through a proxy. In TLS the client speaks first, so no bytes may follow
 /// the proxy's response.
-async fn open_tunnel(stream: &mut TcpStream, connect: Vec<u8>) -> Result<(), SendError> {
-    stream.write_all(connect).await.0.map_err(|_| SendError::Unreachable)?;
+async fn open_tunnel(
+    stream: &mut TcpStream,
+    proxy: SocketAddr,
+    connect: Vec<u8>,
+) -> Result<(), SendError> {
+    let written = stream.write_all(connect).await.0;
+    written
+        .map_err(|error| SendError::of_network(Operation::Write, proxy, Reason::from(&error)))?;
     let mut came = Vec::new();
     loop {
         let (Ok(1..), more) = stream.read(Vec::with_capacity(FIRST_READ_BYTES)).await else {
-            return Err(SendError::Unreachable);
+            return Err(SendError::of_network(Operation::Read, proxy, Reason::Closed));
         };
         came.extend(more);
         match answer::parse(&came, RequestMethod::Head) {
@@ -461,7 +478,7 @@ async fn complete_handshake(
         // The endpoint sent data before it had a request.
         Ok(Ok(())) => Err(SendError::Unreadable),
         Ok(Err(fault)) => Err(SendError::Tls(fault)),
-        Err(Elapsed) => Err(SendError::TimedOut),
+        Err(Elapsed) => Err(SendError::of_network(Operation::Dial, conn.peer, Reason::TimedOut)),
     }
 }
 
@@ -476,11 +493,18 @@ async fn exchange(
     conn.wrote_all = false;
     let method = outgoing.method;
     match write_and_read(context, slot, conn, outgoing, now).await {
-        Ok(0) | Err(SendError::Unreachable) if conn.reader.bytes.is_empty() => ExchangeResult::Dead,
-        Ok(0) => ExchangeResult::Failed(SendError::Unreachable),
+        Ok(0) if conn.reader.bytes.is_empty() => ExchangeResult::Dead(Reason::Closed),
+        Err(SendError::Unreachable(NetError::At(.., reason))) if conn.reader.bytes.is_empty() => {
+            ExchangeResult::Dead(reason)
+        }
+        Ok(0) => failed_read(conn, Reason::Closed),
         Err(error) => ExchangeResult::Failed(error),
         Ok(_) => read_head(context, slot, conn, method).await,
     }
+}
+
+fn failed_read(conn: &UpstreamConn, reason: Reason) -> ExchangeResult {
+    ExchangeResult::Failed(SendError::of_network(Operation::Read, conn.peer, reason))
 }
 
 /// Reads on until the head is complete. Its first bytes have arrived.
@@ -506,10 +530,10 @@ async fn read_head(
         let due = *due.get_or_insert_with(|| now.after(context.remote_timeout(conn.destination)));
         // A read of bytes that have already arrived does not check the deadline.
         if now >= due {
-            return ExchangeResult::Failed(SendError::TimedOut);
+            return failed_read(conn, Reason::TimedOut);
         }
         match read_more(conn, slot, due).await {
-            Ok(0) => return ExchangeResult::Failed(SendError::Unreachable),
+            Ok(0) => return failed_read(conn, Reason::Closed),
             Ok(_) => {}
             Err(error) => return ExchangeResult::Failed(error),
         }
@@ -532,7 +556,7 @@ async fn write_and_read(
         // timeout each on connecting, writing and awaiting the endpoint's response.
         Destination::Node(..) => timeout.times(3).after(LEADER_WAIT_TIMEOUT),
     };
-    let UpstreamConn { reader, writer, wrote_all, .. } = conn;
+    let UpstreamConn { reader, writer, wrote_all, peer, .. } = conn;
     let mut write = pin!(writer.write_all(head, bytes, range));
     let (mut early, mut early_reads) = (None, 0);
     slot.arm(now.after(timeout), BusyOrIdleWait::Busy);
@@ -561,18 +585,17 @@ async fn write_and_read(
         *wrote_all = written.is_ok();
     }
     let read = match (early, written) {
-        (Some(read), _) => read,
+        (Some(read), _) => Ok(read),
         // The endpoint neither reads nor responds.
-        (None, Err(Elapsed)) => return Err(SendError::TimedOut),
+        (None, Err(Elapsed)) => {
+            return Err(SendError::of_network(Operation::Write, *peer, Reason::TimedOut));
+        }
         (None, Ok(_)) => {
             let due = context.now().after(answer_timeout);
-            match slot.within(due, BusyOrIdleWait::Busy, reader.read_more()).await {
-                Ok(read) => read,
-                Err(Elapsed) => return Err(SendError::TimedOut),
-            }
+            slot.within(due, BusyOrIdleWait::Busy, reader.read_more()).await
         }
     };
-    read.map_err(|_| SendError::Unreachable)
+    reason_of(read).map_err(|reason| SendError::of_network(Operation::Read, *peer, reason))
 }
 
 /// Returns whether `bytes` hold a final response head, or can never become one. Removes 1xx

@@ -12,6 +12,7 @@ use crate::base::limits::{LOSS_ONGOING_FOR, LOSSES_MAX};
 use crate::base::text::shortened;
 use crate::base::time::UnixMillis;
 use crate::runtime::copy_on_write::CopyOnWrite;
+use crate::wire::http::answer::WriteStatus;
 use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::labels::{describe, each_series};
 use crate::wire::remote_write::points::Counts;
@@ -33,6 +34,8 @@ pub enum LossCause {
     /// The endpoint responded 429 to a source that does not retry, or whose requests bypass the
     /// ledger.
     Throttled,
+    /// Highlander itself responded with 4xx, as to a wrong password.
+    TurnedAway,
     /// The series breaks the specification.
     Invalid,
     /// The sample arrived after later samples of its series were stored.
@@ -47,10 +50,20 @@ pub enum LossCause {
 }
 
 impl LossCause {
-    pub const ALL: [LossCause; 8] = {
+    pub const ALL: [LossCause; 9] = {
         use LossCause::*;
-        [Rejected, Denied, Throttled, Invalid, Late, Refused, Dropped, Silence]
+        [Rejected, Denied, Throttled, TurnedAway, Invalid, Late, Refused, Dropped, Silence]
     };
+
+    /// Returns the cause if a sender drops its request on an endpoint's response.
+    pub fn of(status: WriteStatus) -> Option<LossCause> {
+        match status {
+            WriteStatus::Rejected => Some(LossCause::Rejected),
+            WriteStatus::Denied | WriteStatus::TooLarge => Some(LossCause::Denied),
+            WriteStatus::Throttled => Some(LossCause::Throttled),
+            WriteStatus::Taken | WriteStatus::Failed => None,
+        }
+    }
 
     /// The name used in the status, in metrics and in the file of losses.
     pub fn name(self) -> &'static str {
@@ -58,6 +71,7 @@ impl LossCause {
             LossCause::Rejected => "rejected",
             LossCause::Denied => "denied",
             LossCause::Throttled => "throttled",
+            LossCause::TurnedAway => "turned_away",
             LossCause::Invalid => "invalid",
             LossCause::Late => "late",
             LossCause::Refused => "refused",
@@ -69,7 +83,11 @@ impl LossCause {
     /// Returns the nearest cause that every release knows. Release 3806b5f discards the whole file
     /// of losses if one `cause` in it is unknown, so a newer one is written as `exact_cause`.
     fn compatible(self) -> LossCause {
-        if self == LossCause::Refused { LossCause::Rejected } else { self }
+        match self {
+            LossCause::Refused => LossCause::Rejected,
+            LossCause::TurnedAway => LossCause::Denied,
+            known => known,
+        }
     }
 }
 
@@ -101,6 +119,8 @@ pub struct Loss {
     pub listed: UnixMillis,
     /// The node that reported this loss, or `None` for this node's own.
     pub node: Option<String>,
+    /// When an operator acknowledged the entry. Further losses start a new one.
+    pub acknowledged: Option<UnixMillis>,
 }
 
 impl Loss {
@@ -120,6 +140,7 @@ impl Loss {
             noted,
             listed,
             node,
+            acknowledged: None,
         }
     }
 
@@ -135,6 +156,9 @@ impl Loss {
         }
         if self.listed != self.from {
             json["listed"] = self.listed.0.into();
+        }
+        if let Some(at) = self.acknowledged {
+            json["acknowledged"] = at.0.into();
         }
         if let Some(node) = &self.node {
             json["node"] = node.as_str().into();
@@ -159,6 +183,7 @@ impl Loss {
             noted: time(&json["noted"]),
             listed: time(&json["listed"]).or(time(&json["from"]))?,
             node: text(&json["node"]),
+            acknowledged: time(&json["acknowledged"]),
         })
     }
 
@@ -201,9 +226,10 @@ impl Loss {
         }
     }
 
-    /// Returns whether the loss has grown recently, or is a silence that has not ended.
+    /// Returns whether the loss has grown recently and is not acknowledged, or is a silence that has not ended.
     pub fn is_ongoing(&self, now: UnixMillis) -> bool {
         match self.noted {
+            Some(_) if self.acknowledged.is_some() => false,
             Some(noted) => self.cause != LossCause::Silence && now < noted.after(LOSS_ONGOING_FOR),
             None => true,
         }
@@ -296,6 +322,18 @@ impl LossList {
         });
     }
 
+    /// Acknowledges the entries that `is_meant` selects, except open silences. Returns their number.
+    pub fn acknowledge(&self, is_meant: impl Fn(&Loss) -> bool, now: UnixMillis) -> usize {
+        let is_due = |it: &Loss| it.noted.is_some() && it.acknowledged.is_none() && is_meant(it);
+        let count = self.entries.load().all.iter().filter(|it| is_due(it)).count();
+        self.entries.update(|list| {
+            let due = list.all.iter_mut().filter(|it| is_due(it));
+            due.for_each(|it| Arc::make_mut(it).acknowledged = Some(now));
+            list.changes += 1;
+        });
+        count
+    }
+
     /// Merges an entry from another node, unless this list's copy is at least as recent.
     pub fn on_reported(&self, loss: Loss) {
         if self.entries.load().place_for(&loss).is_none() {
@@ -336,7 +374,7 @@ impl LossEntries {
     fn place_for(&self, loss: &Loss) -> Option<(Option<usize>, usize)> {
         let known = self.all.iter().position(|it| it.is_same_entry(loss));
         let is_exact = |it: &Loss| it.cause != it.cause.compatible();
-        let extent = |it: &Loss| (it.noted, it.samples, it.requests, is_exact(it));
+        let extent = |it: &Loss| (it.noted, it.samples, it.requests, it.acknowledged, is_exact(it));
         let is_older = |it: &Arc<Loss>| it.noted.is_some() && it.noted < loss.noted;
         let place = self.all.iter().position(is_older).unwrap_or(self.all.len());
         let is_news = known.map_or(place < LOSSES_MAX, |at| extent(&self.all[at]) < extent(loss));
@@ -421,6 +459,20 @@ mod tests {
             reports.into_iter().for_each(|it| list.on_reported(it.clone()));
             assert_eq!(list.all(), std::slice::from_ref(&refused));
         }
+    }
+
+    #[test]
+    fn an_acknowledgement_reaches_other_nodes_and_hides_no_later_loss() {
+        let (own, other) = (LossList::default(), LossList::default());
+        own.add(rejected("a", 1));
+        let before = own.all().remove(0);
+        other.on_reported(before.clone());
+        assert_eq!([2, 3].map(|at| other.acknowledge(|_| true, UnixMillis(at))), [1, 0]);
+        own.on_reported(Loss::from_json(&other.all()[0].to_json()).expect("it is a loss"));
+        own.on_reported(before);
+        own.add(rejected("a", 4));
+        let listed = Vec::from_iter(own.all().into_iter().map(|it| (it.samples, it.acknowledged)));
+        assert_eq!(listed, [(10, None), (10, Some(UnixMillis(2)))]);
     }
 
     #[test]

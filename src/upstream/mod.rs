@@ -12,11 +12,13 @@
 
 pub mod conn;
 pub mod delivery;
+mod dials;
 pub mod endpoint;
 pub mod exchange;
 pub mod hop;
 pub mod known_sources;
 pub mod loss_list;
+pub mod net_error;
 pub mod redelivery;
 pub mod redirect;
 pub mod redirect_servers;

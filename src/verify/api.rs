@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use super::rounds::Sample;
@@ -88,11 +89,13 @@ impl QueryApi {
         selector: &str,
         span: &Range<i64>,
     ) -> Result<Vec<(Labels, Vec<Sample>)>, QueryError> {
+        Ok(series_within(&self.raw(selector, span)?, span, value_or_sum))
+    }
+
+    /// Returns the unparsed result for a selector, for [`series_within`].
+    pub fn raw(&self, selector: &str, span: &Range<i64>) -> Result<Value, QueryError> {
         let query = format!("{selector}[{}s]", (span.end - span.start) / 1000 + 1);
-        let data = self.ask("query", &[("query", &query), ("time", &seconds(span.end))])?;
-        let mut all = series_of(&data);
-        all.iter_mut().for_each(|(_, samples)| samples.retain(|it| span.contains(&it.time)));
-        Ok(all)
+        self.ask("query", &[("query", &query), ("time", &seconds(span.end))])
     }
 
     /// Returns times at which the server has scraped any target, at most one in each `step_seconds`.
@@ -104,7 +107,7 @@ impl QueryApi {
         let (start, end, step) = (seconds(span.start), seconds(span.end), step_seconds.to_string());
         let fields =
             [("query", "max(timestamp(up))"), ("start", &start), ("end", &end), ("step", &step)];
-        let samples = series_of(&self.ask("query_range", &fields)?)
+        let samples = series_of(&self.ask("query_range", &fields)?, value_or_sum)
             .into_iter()
             .flat_map(|(_, samples)| samples);
         let mut times: Vec<i64> = samples.map(|it| (it.value * 1000.0).round() as i64).collect();
@@ -112,18 +115,14 @@ impl QueryApi {
         Ok(times)
     }
 
-    /// Returns the label names of a selector's series. Names with other characters than letters,
-    /// digits and `_` are left out, because older servers can't select by them.
+    /// Returns the label names of a selector's series, except those that can't be part of a path.
     pub fn label_names(
         &self,
         selector: &str,
         span: &Range<i64>,
     ) -> Result<Vec<String>, QueryError> {
         let mut names = self.strings("labels", selector, span)?;
-        names.retain(|name| {
-            !name.starts_with(|it: char| it.is_ascii_digit())
-                && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
-        });
+        names.retain(|name| !name.contains('/') && name.contains(|it| it != '.'));
         Ok(names)
     }
 
@@ -133,6 +132,8 @@ impl QueryApi {
         selector: &str,
         span: &Range<i64>,
     ) -> Result<Vec<String>, QueryError> {
+        const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'.');
+        let label = utf8_percent_encode(label, ESCAPED);
         self.strings(&format!("label/{label}/values"), selector, span)
     }
 
@@ -180,6 +181,12 @@ impl QueryApi {
         if json["isPartial"] == true {
             return Err(format!("{place} answers only a part").into());
         }
+        // Prometheus 2 lists its remarks on a query's style among the warnings.
+        let mut warnings = list(&json["warnings"]).iter().filter_map(Value::as_str);
+        if let Some(warning) = warnings.find(|it| !it.starts_with("PromQL info")) {
+            let warning = shortened(warning, MESSAGE_BYTES_MAX);
+            return Err(format!("{place} answers only a part: {warning}").into());
+        }
         if status == 200 && json["status"] == "success" {
             return Ok(json["data"].take());
         }
@@ -187,9 +194,11 @@ impl QueryApi {
             json["error"].as_str().map_or_else(|| String::from_utf8_lossy(&body), Into::into);
         let message =
             format!("{place} answers {status}: {}", shortened(text.trim(), MESSAGE_BYTES_MAX));
-        // All of these servers respond with 422 when a sample or series limit is exceeded.
-        let is_limit = status == 422
-            && ["too many", "exceed", "limit", "more than"].iter().any(|it| text.contains(it));
+        // All of these servers respond with 422 when a sample or series limit is exceeded. Mimir
+        // responds with 413 to a result that is too large for one of its messages.
+        let is_limit = status == 413
+            || status == 422
+                && ["too many", "exceed", "limit", "more than"].iter().any(|it| text.contains(it));
         Err(if is_limit { QueryError::TooLarge(message) } else { QueryError::Failed(message) })
     }
 }
@@ -199,10 +208,31 @@ fn seconds(millis: i64) -> String {
     format!("{}.{:03}", millis.div_euclid(1000), millis.rem_euclid(1000))
 }
 
-/// Parses the series of a query result. A native histogram is represented by its sum.
-fn series_of(data: &Value) -> Vec<(Labels, Vec<Sample>)> {
+/// Parses a number, which the query API writes as a string.
+pub fn number(value: &Value) -> Option<f64> {
+    value.as_str()?.parse().ok()
+}
+
+/// Reads a sample's value. A native histogram is represented by its sum.
+fn value_or_sum(point: &Value) -> Option<f64> {
+    number(point).or_else(|| number(&point["sum"]))
+}
+
+/// Like [`series_of`], with only the samples within `span`.
+pub fn series_within(
+    data: &Value,
+    span: &Range<i64>,
+    value_of: impl Fn(&Value) -> Option<f64>,
+) -> Vec<(Labels, Vec<Sample>)> {
+    let mut all = series_of(data, value_of);
+    all.iter_mut().for_each(|(_, samples)| samples.retain(|it| span.contains(&it.time)));
+    all
+}
+
+/// Parses the series of a query result. `value_of` reads a float or a native histogram.
+fn series_of(data: &Value, value_of: impl Fn(&Value) -> Option<f64>) -> Vec<(Labels, Vec<Sample>)> {
     let sample = |pair: &Value| {
-        let value: f64 = pair[1].as_str().or(pair[1]["sum"].as_str())?.parse().ok()?;
+        let value = value_of(&pair[1])?;
         Some(Sample { time: (pair[0].as_f64()? * 1000.0).round() as i64, value })
             .filter(|_| !value.is_nan())
     };
@@ -212,7 +242,7 @@ fn series_of(data: &Value) -> Vec<(Labels, Vec<Sample>)> {
             labels.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())));
         let pairs =
             ["values", "histograms"].into_iter().filter_map(|key| series[key].as_array()).flatten();
-        let mut samples: Vec<Sample> = pairs.filter_map(sample).collect();
+        let mut samples: Vec<Sample> = pairs.filter_map(&sample).collect();
         samples.sort_by_key(|it| it.time);
         (labels.collect(), samples)
     };

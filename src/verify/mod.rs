@@ -5,6 +5,7 @@
 //! `rounds.rs` checks each series.
 
 mod api;
+mod converted;
 mod rounds;
 mod tally;
 
@@ -20,8 +21,9 @@ use crate::base::time::parse_duration;
 use crate::cli::Verify;
 use crate::runtime::clock::unix_now;
 use crate::wire::http::date::parse_rfc3339;
+use crate::wire::remote_write::series::Role;
 use api::{Labels, QueryApi, QueryError, authorization};
-use rounds::{Compared, Sample};
+use rounds::{Compared, Finding, Sample};
 use tally::Tally;
 
 const NAME: &str = "__name__";
@@ -187,7 +189,8 @@ impl Comparison<'_> {
             let values = self.values(selector, &label, span)?;
             candidates.extend((values.len() > 1).then_some((label, values)));
         }
-        candidates.sort_by_key(|(_, values)| values.len());
+        // Older servers can't select by a quoted name.
+        candidates.sort_by_key(|(label, values)| (!is_plain_name(label), values.len()));
         for (label, mut values) in candidates {
             if !self.is_external_too(selector, &label, span)? {
                 // The empty value selects the series that lack the label.
@@ -234,10 +237,12 @@ impl Comparison<'_> {
         let span = with_margins(&window);
         let read = self.storage.samples(&self.for_storage(selector), &span).and_then(|stored| {
             let replicas = self.replicas.iter().map(|it| it.samples(selector, &span));
-            Ok((stored, replicas.collect::<Result<_, _>>()?))
+            let replicas = replicas.collect::<Result<_, _>>()?;
+            let mut all = side_by_side(stored, replicas, &self.options.ignore_label);
+            self.add_converted(&mut all, &span).map(|()| all)
         });
         match read {
-            Ok((stored, replicas)) => self.compare(stored, replicas, &window),
+            Ok(all) => self.compare(all, &window),
             Err(QueryError::TooLarge(_)) if window.end - window.start > WINDOW_MIN_MS => {
                 let middle = window.start.midpoint(window.end);
                 self.compare_in_parts(selector, window.start..middle, used)?;
@@ -255,18 +260,11 @@ impl Comparison<'_> {
         }
     }
 
-    fn compare(
-        &mut self,
-        stored: Vec<(Labels, Vec<Sample>)>,
-        replicas: Vec<Vec<(Labels, Vec<Sample>)>>,
-        window: &Range<i64>,
-    ) -> Result<(), QueryError> {
+    fn compare(&mut self, all: SideBySide, window: &Range<i64>) -> Result<(), QueryError> {
         let within = |samples: &[Sample]| {
             samples.iter().filter(|it| window.contains(&it.time)).count() as u64
         };
-        for (labels, (stored, replicas)) in
-            side_by_side(stored, replicas, &self.options.ignore_label)
-        {
+        for (labels, (stored, replicas)) in all {
             self.tally.stored_samples += within(&stored);
             self.tally.replica_samples += replicas.iter().map(|it| within(it)).sum::<u64>();
             let compared = Compared { stored: &stored, replicas: &replicas };
@@ -277,8 +275,16 @@ impl Comparison<'_> {
                 [] if !has_target && replicas.len() > 2 => Ok(Vec::new()),
                 _ => self.good_scrapes(replica, &labels),
             };
+            let is_counter = |name: &String| Role::of(name.as_bytes()) == Role::Counter;
+            let is_per_replica =
+                labels.get(NAME).is_some_and(is_counter) && compared.has_own_totals();
             for (finding, time) in compared.findings(window, good_scrapes)? {
-                self.tally.add(finding, &labels, time);
+                let is_unfilled = is_per_replica && finding == Finding::Missing;
+                self.tally.add(
+                    if is_unfilled { Finding::PerReplica } else { finding },
+                    &labels,
+                    time,
+                );
             }
         }
         Ok(())
@@ -350,7 +356,14 @@ fn with_margins(window: &Range<i64>) -> Range<i64> {
 
 /// Formats a label matcher. JSON string escapes are valid in PromQL too.
 fn matcher(label: &str, value: &str) -> String {
-    format!("{label}={}", serde_json::Value::from(value))
+    let [quoted, value] = [label, value].map(serde_json::Value::from);
+    if is_plain_name(label) { format!("{label}={value}") } else { format!("{quoted}={value}") }
+}
+
+/// Returns whether PromQL takes a label's name without quotes.
+fn is_plain_name(label: &str) -> bool {
+    !label.starts_with(|it: char| it.is_ascii_digit())
+        && label.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
 }
 
 /// Returns a selector for each value of a label.

@@ -20,6 +20,14 @@ const JITTER_INTERVAL_DIVISOR: i64 = 20;
 const UNKNOWN_INTERVAL_MS: i64 = 60_000;
 /// VictoriaMetrics keeps about twelve digits of a value.
 const VALUE_TOLERANCE: f64 = 1e-9;
+/// It also keeps one exponent for a block of values, and so only some sixteen digits of the largest.
+const BLOCK_TOLERANCE: f64 = 1e-15;
+/// The largest may lie outside the compared time, so a value may be cut at any digit below this.
+const CUT_DIGIT_MAX: f64 = 1e-6;
+/// Two replicas have totals of their own if these differ by so many increases, so many rounds in a
+/// row. Highlander asks for twice the increases.
+const RISES_APART_MIN: f64 = 4.0;
+const ROUNDS_APART_MIN: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sample {
@@ -38,6 +46,8 @@ pub enum Finding {
     Foreign,
     /// The sample is not stored, because another replica's good scrapes lack its series.
     AbsentOnPurpose,
+    /// The round is missing in a counter that each replica counts for itself.
+    PerReplica,
 }
 
 /// The samples of one series, each list in the order of time.
@@ -77,11 +87,32 @@ impl Compared<'_> {
         Ok(found)
     }
 
+    /// Returns whether the series, taken as a counter, has another total on each replica.
+    pub fn has_own_totals(&self) -> bool {
+        let is_apart = |sample: &Sample, other: &[Sample]| {
+            let next = other.partition_point(|it| it.time < sample.time);
+            let [before, after] = [other.get(next.checked_sub(1)?)?.value, other.get(next)?.value];
+            let slack = RISES_APART_MIN * (after - before);
+            Some(after >= before && !(before - slack..=after + slack).contains(&sample.value))
+        };
+        let mut pairs = self
+            .replicas
+            .iter()
+            .flat_map(|one| self.replicas.iter().map(move |other| (one, other)));
+        pairs.any(|(one, other)| {
+            one.windows(ROUNDS_APART_MIN)
+                .any(|run| run.iter().all(|it| is_apart(it, other) == Some(true)))
+        })
+    }
+
     /// Finds the stored samples that no replica has, and those that are the second in their round.
     fn surplus(&self, interval: i64) -> Vec<(Finding, i64)> {
         let (mut found, mut known) = (Vec::new(), Vec::<(i64, Vec<Option<usize>>)>::new());
+        let sizes = self.stored.iter().map(|it| it.value.abs());
+        let largest = sizes.filter(|it| it.is_finite()).fold(0.0, f64::max);
         for sample in self.stored {
-            let places: Vec<_> = self.replicas.iter().map(|it| place_of(sample, it)).collect();
+            let places: Vec<_> =
+                self.replicas.iter().map(|it| place_of(sample, it, largest)).collect();
             match places.iter().any(Option::is_some) {
                 true => known.push((sample.time, places)),
                 false => found.push((Finding::Foreign, sample.time)),
@@ -138,12 +169,27 @@ impl Compared<'_> {
     }
 }
 
-/// Returns the index of the sample in `all` with the same time and nearly the same value.
-fn place_of(sample: &Sample, all: &[Sample]) -> Option<usize> {
-    let at = all.binary_search_by_key(&sample.time, |it| it.time).ok()?;
-    let (own, other) = (sample.value, all[at].value);
-    (own == other || (own - other).abs() <= VALUE_TOLERANCE * own.abs().min(other.abs()))
-        .then_some(at)
+/// Returns the index of the sample in `all` with the same time and nearly the same value as a stored
+/// one. `largest` is the largest stored magnitude in its series.
+fn place_of(stored: &Sample, all: &[Sample], largest: f64) -> Option<usize> {
+    let at = all.binary_search_by_key(&stored.time, |it| it.time).ok()?;
+    let (own, other) = (stored.value, all[at].value);
+    let (difference, relative) =
+        ((own - other).abs(), VALUE_TOLERANCE * own.abs().min(other.abs()));
+    let is_same = own == other
+        || difference <= relative.max(BLOCK_TOLERANCE * largest)
+        || difference < last_digit(own).min(CUT_DIGIT_MAX);
+    is_same.then_some(at)
+}
+
+/// Returns the weight of a value's last decimal digit that is not zero: 0.01 for 1.25.
+fn last_digit(value: f64) -> f64 {
+    let text = format!("{:.12e}", value.abs());
+    let Some((digits, exponent)) = text.split_once('e').filter(|_| value != 0.0) else {
+        return f64::MAX;
+    };
+    let decimals = digits.trim_end_matches('0').len() as i32 - "1.".len() as i32;
+    10_f64.powi(exponent.parse::<i32>().unwrap_or_default() - decimals)
 }
 
 /// Returns the median distance between consecutive times.
@@ -216,6 +262,36 @@ mod tests {
         assert_eq!(findings([A, B, &[0, 15, 21, 30, 45, 60]], &[]), [(Foreign, 21)]);
         let [own, rounded, other] =
             [1.234_567_890_123_4, 1.234_567_890_123, 1.3].map(|value| Sample { time: 0, value });
-        assert_eq!([rounded, other].map(|it| place_of(&it, &[own])), [Some(0), None]);
+        assert_eq!([rounded, other].map(|it| place_of(&it, &[own], 2.0)), [Some(0), None]);
+    }
+
+    #[test]
+    fn a_fading_value_may_be_cut_at_the_exponent_of_its_block_but_not_changed() {
+        let is_same = |stored, scraped, largest| {
+            let [stored, scraped] = [stored, scraped].map(|value| Sample { time: 0, value });
+            place_of(&stored, &[scraped], largest).is_some()
+        };
+        assert!(
+            is_same(1.2e-15, 1.234e-15, 1e-14)
+                && is_same(0.0, 3e-17, 0.0)
+                && is_same(12.0, 12.3, 1e17)
+        );
+        assert!(
+            !is_same(1.2e-15, 1.4e-15, 1e-14)
+                && !is_same(0.0, 0.001, 120.0)
+                && !is_same(12.0, 12.3, 120.0)
+        );
+    }
+
+    #[test]
+    fn replicas_have_their_own_totals_only_if_their_values_do_not_interleave() {
+        let has_own_totals = |offset: f64| {
+            let of = |phase: i64, offset: f64| {
+                let times = (0..6).map(|round| round * 15_000 + phase);
+                Vec::from_iter(times.map(|time| Sample { time, value: time as f64 + offset }))
+            };
+            Compared { stored: &[], replicas: &[of(0, 0.0), of(4_000, offset)] }.has_own_totals()
+        };
+        assert_eq!([0.0, -30_000.0, 200_000.0].map(has_own_totals), [false, false, true]);
     }
 }

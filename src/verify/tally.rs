@@ -23,8 +23,8 @@ pub struct Tally {
     pub stored_samples: u64,
     pub replica_samples: u64,
     /// The number of findings of each kind, indexed by `Finding`.
-    counts: [u64; 4],
-    examples: [Vec<(Labels, i64)>; 4],
+    counts: [u64; 5],
+    examples: [Vec<(Labels, i64)>; 5],
 }
 
 impl Tally {
@@ -62,15 +62,21 @@ impl Tally {
                 out += &format!("  {} {{{}}}\n", date(*time), plain(&labels.join(", ")));
             }
         }
-        match self.counts[Finding::AbsentOnPurpose as usize] {
-            0 => out,
-            count => {
-                let rounds = counted(count, "round");
-                format!(
-                    "{out}\nNo fault: in {rounds} one replica had a series that another's good scrapes lacked.\n"
-                )
+        for (finding, why) in [
+            (
+                Finding::AbsentOnPurpose,
+                "one replica had a series that another's good scrapes lacked",
+            ),
+            (
+                Finding::PerReplica,
+                "a counter that each replica counts for itself was not filled in",
+            ),
+        ] {
+            if let count @ 1.. = self.counts[finding as usize] {
+                out += &format!("\nNo fault: in {} {why}.\n", counted(count, "round"));
             }
         }
+        out
     }
 
     pub fn json(&self, from: i64, to: i64) -> Value {
@@ -78,6 +84,7 @@ impl Tally {
             "from": from, "to": to, "ok": self.faults() == 0,
             "stored_samples": self.stored_samples, "replica_samples": self.replica_samples,
             "absent_on_purpose": self.counts[Finding::AbsentOnPurpose as usize],
+            "per_replica_counters": self.counts[Finding::PerReplica as usize],
         });
         for (finding, key, _) in FAULTS {
             let examples = self.examples[finding as usize].iter();

@@ -164,7 +164,7 @@ fn a_block_with_a_checksum_is_believed_only_as_it_was_written() {
 }
 
 #[test]
-fn a_block_has_a_bound_that_is_known_from_its_front() {
+fn a_block_has_a_bound_that_is_known_from_its_first_bytes() {
     let longest = block(0x20, 0x00, &vec![0; PROXY_HEADER_BYTES_MAX - V2_FIXED_BYTES]);
     assert_eq!(read(&longest), header(None, PROXY_HEADER_BYTES_MAX));
     let longer = block(0x20, 0x00, &vec![0; PROXY_HEADER_BYTES_MAX - V2_FIXED_BYTES + 1]);

@@ -259,7 +259,8 @@ fn a_taken_port_is_an_error_and_never_a_second_listener() {
 fn version_and_help_are_answers_and_no_errors() {
     let version = run(&["--version"]);
     assert_eq!(version.status.code(), Some(0));
-    let expected = format!("highlander {}\n", env!("CARGO_PKG_VERSION"));
+    let expected =
+        format!("highlander {} ({})\n", env!("CARGO_PKG_VERSION"), env!("HIGHLANDER_COMMIT"));
     assert_eq!(String::from_utf8_lossy(&version.stdout), expected);
     assert_eq!(run(&["--help"]).status.code(), Some(0));
 }

@@ -53,6 +53,7 @@ fn server_of(series: Vec<Labels>, hole: i64) -> Endpoint {
                 let result = selected.iter().map(|it| json!({ "metric": it, "values": values }));
                 success(json!({ "result": result.collect::<Value>() }))
             }
+            _ if selected.len() > 1 => (413, json!("response larger than the max message size")),
             _ => (422, json!({ "error": "too many samples" })),
         };
         format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.to_string().len())
@@ -157,6 +158,62 @@ fn it_splits_by_no_label_that_differs_between_replica_and_storage() {
 }
 
 #[test]
+fn it_splits_by_a_label_with_dots() {
+    let series = Vec::from(["a", "b"].map(|it| up_with(&[("host.name", it)])));
+    assert_eq!(verify_series(series.clone(), series, &[]), (Some(0), json!(2 * 240)));
+}
+
+/// Answers each query with the series of the metric that it names, and a sample every 15 s.
+fn server_with(series: Vec<(Value, Value)>, warnings: Value) -> Endpoint {
+    Endpoint::start(move |got| {
+        let (query, end) =
+            (field(got, "query"), field(got, "time").parse::<f64>().unwrap_or_default() as i64);
+        let named =
+            series.iter().filter(|(labels, _)| query.contains(&labels["__name__"].to_string()));
+        let result = named.map(|(labels, point)| {
+            let points: Value = (end - 2000..end).filter(|it| it % 15 == 0).map(|time| json!([time, point])).collect();
+            json!({ "metric": labels, if point.is_object() { "histograms" } else { "values" }: points })
+        });
+        let data = match query.is_empty() {
+            true => series.iter().map(|(labels, _)| labels["__name__"].clone()).collect(),
+            false => json!({ "result": result.collect::<Value>() }),
+        };
+        let body = json!({ "status": "success", "data": data, "warnings": warnings }).to_string();
+        format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
+    })
+}
+
+#[test]
+fn a_native_histogram_is_compared_with_the_classic_series_that_it_was_converted_to() {
+    let histogram = json!({ "count": "7", "sum": "2.5", "buckets": [[0, "-Inf", "0.1", "3"], [0, "0.1", "1", "2"]] });
+    let replica = server_with(vec![(json!({ "__name__": "h", "job": "j" }), histogram)], json!([]));
+    let foreign = |at_most_one: &str| {
+        let parts = [
+            ("h_sum", "", "2.5"),
+            ("h_count", "", "7"),
+            ("h_bucket", "0.1", "3"),
+            ("h_bucket", "1.0", at_most_one),
+            ("h_bucket", "+Inf", "7"),
+        ];
+        let series = parts.map(|(name, bound, value)| {
+            let mut labels = json!({ "__name__": name, "job": "j", "site": "eu" });
+            if !bound.is_empty() {
+                labels["le"] = bound.into();
+            }
+            (labels, json!(value))
+        });
+        let (_, out, error) = verify(
+            &server_with(series.into(), json!([])),
+            &replica,
+            &["--json", "--match", r#"{job="j"}"#],
+        );
+        let result: Value = serde_json::from_str(&out).expect(&error);
+        json!([result["missing"]["count"], result["foreign"]["count"]])
+    };
+    assert_eq!([foreign("5"), foreign("6")], [json!([0, 0]), json!([0, 240])]);
+}
+
+#[test]
 fn series_that_no_label_can_split_are_an_error() {
     let series = Vec::from(["a", "b"].map(|it| up_with(&[("../ x", it)])));
     let (code, error) = verify_series(series.clone(), series, &[]);
@@ -171,6 +228,7 @@ fn a_comparison_that_could_not_be_made_is_no_success() {
     for (storage, more, words) in [
         (&denying, &[][..], "answers 401: no\\u{1b} org id"),
         (&Endpoint::nowhere(), &[], "can't be asked"),
+        (&server_with(Vec::new(), json!(["a store is down"])), &[], "only a part: a store is down"),
         (&good, &["--match", "up{instance=\"c\"}"], "the replicas have no sample"),
         (&good, &["--header", "geheim"], "a --header is not written as Name: value"),
     ] {

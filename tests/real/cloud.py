@@ -220,7 +220,7 @@ def moved_token():
     return flask.redirect("/token", 308)
 
 
-@app.get("/forbidden")
+@app.route("/forbidden", methods=["GET", "POST"])
 def forbidden():
     return f"not with {request.headers['Authorization']}", 403
 

@@ -84,11 +84,16 @@ impl Cloud {
         let (address, admin) = (([127, 0, 0, 1], free_port()).into(), free_port());
         fs::create_dir(&written).expect("a new folder");
         let own = format!(
-            "listen: {address}\nadmin: 127.0.0.1:{admin}\nlog_level: debug\nhold_dir: {name}/hold\nstate: {name}/state"
+            "listen: {address}\nlog_level: debug\nhold_dir: {name}/hold\nstate: {name}/state"
         );
         fs::write(&file, self.fill(&format!("{own}\nremote_write:\n{endpoints}")))
             .expect("a new file");
-        let args = vec!["--config".into(), file.display().to_string()];
+        let args = vec![
+            "--config".into(),
+            file.display().to_string(),
+            "--admin".into(),
+            format!("127.0.0.1:{admin}"),
+        ];
         let place = Place {
             dir: self.dir.clone(),
             name: name.into(),

@@ -18,6 +18,7 @@ use crate::pair::{FIRST_PUSH_MAX, HEAVY, LIGHT, SETTLED};
 use crate::program::{LOCAL, free_port, fresh_dir};
 use crate::prometheus::{Batches, Prometheus, Setup};
 use crate::proxy::{Place, Proxy};
+use crate::signals::Signals;
 use crate::stage::{SERIES, arrived, note};
 use crate::storage::{Kind, Storage};
 use crate::tap::Tap;
@@ -66,6 +67,7 @@ pub struct Cluster {
     target: Target,
     storage: Storage,
     pub nodes: Vec<Node>,
+    pub signals: Signals,
     sources: Vec<Source>,
     promoted_ms: i64,
 }
@@ -112,8 +114,9 @@ impl Cluster {
             let proxy = Proxy::start_at(Place { dir: dir.clone(), name, address, by, args });
             Node { proxy, tap, peer: *peer }
         };
-        let nodes = sites.iter().zip(&peers).enumerate().map(node).collect();
-        Cluster { name, dir, target, storage, nodes, sources: Vec::new(), promoted_ms: 0 }
+        let nodes: Vec<Node> = sites.iter().zip(&peers).enumerate().map(node).collect();
+        let signals = Signals::watch(&dir, nodes.iter().map(|it| &it.proxy));
+        Cluster { name, dir, target, storage, nodes, signals, sources: Vec::new(), promoted_ms: 0 }
     }
 
     /// The node that leads the replicas' group first, as long as all live.
@@ -307,6 +310,10 @@ impl Cluster {
         for node in &self.nodes {
             node.proxy.assert_handed_over(0);
         }
+        if self.sources.iter().any(|it| it.running.is_none()) {
+            self.signals.explain(&["lost_standby", "HighlanderNoStandby"]);
+        }
+        self.signals.assert_quiet();
     }
 
     /// Prints a note about this test.

@@ -91,6 +91,8 @@ impl TwoStorages {
             tally.assert_exactly_once();
         }
         self.sender.assert_nothing_failed();
+        self.stage.signals.explain(&["HighlanderNoStandby"]);
+        self.stage.signals.assert_quiet();
     }
 }
 
@@ -207,6 +209,13 @@ fn a_storage_that_hangs_and_one_that_rejects_everything_cost_the_other_nothing()
         "{rejected} rejected, {log_lines} lines"
     );
     assert!(log.contains("400: no such tenant"));
+    both.stage.signals.assert_loss_said(&both.stage.proxy, "rejected", "400: no such tenant");
+    both.stage.signals.explain(&[
+        "samples_lost",
+        "endpoint",
+        "HighlanderLosses",
+        "HighlanderLosingSamples",
+    ]);
     both.stage.storage.thaw();
     // The storage has read the requests that came while it hung, and requests that timed out are
     // sent again.

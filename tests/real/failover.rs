@@ -67,6 +67,7 @@ fn after_ten_failovers_in_a_row_under_eight_shards_nothing_is_missing_and_no_ser
         pair.await_scrapes(promoted, 6);
     }
     let to_ms = now_ms();
+    pair.stage.signals.explain(&["restless_seat"]);
     pair.assert_whole(&replicas);
     pair.assert_verified(to_ms);
     pair.assert_told(&lines);

@@ -12,14 +12,18 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 
 /// Gets `target` from the loopback's `port`, and returns the body of a 2xx answer.
 pub fn get(port: u16, target: &str) -> io::Result<String> {
-    ask(port, &format!("GET {target} HTTP/1.0\r\nHost: 127.0.0.1:{port}\r\n\r\n"))
+    get_at((Ipv4Addr::LOCALHOST, port).into(), target)
+}
+
+pub fn get_at(address: SocketAddr, target: &str) -> io::Result<String> {
+    ask(address, &format!("GET {target} HTTP/1.0\r\nHost: {address}\r\n\r\n"))
 }
 
 /// Posts `body` to `target` on the loopback's `port`, and returns the body of a 2xx answer.
 pub fn post(port: u16, target: &str, body: &str) -> io::Result<String> {
     let length = body.len();
     ask(
-        port,
+        (Ipv4Addr::LOCALHOST, port).into(),
         &format!(
             "POST {target} HTTP/1.0\r\nHost: 127.0.0.1:{port}\r\nContent-Length: {length}\r\n\r\n{body}"
         ),
@@ -33,8 +37,8 @@ pub fn status(address: SocketAddr, target: &str) -> io::Result<u16> {
     Ok(status)
 }
 
-fn ask(port: u16, request: &str) -> io::Result<String> {
-    let (status, body) = exchange(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), request)?;
+fn ask(address: SocketAddr, request: &str) -> io::Result<String> {
+    let (status, body) = exchange(address, request)?;
     match status {
         200..=299 => Ok(body),
         _ => Err(io::Error::other(format!("status {status}: {body}"))),

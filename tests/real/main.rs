@@ -2,7 +2,8 @@
 //! the test and write through it. VictoriaMetrics or Prometheus is the storage behind it.
 //!
 //! Every test ends by reading the storage back and judging it series by series; a status code or a
-//! counter of the proxy is no proof. `tests/run` installs the programs. A missing program fails the
+//! counter of the proxy is no proof. `signals.rs` then holds status and alerts against that truth.
+//! `tests/run` installs the programs. A missing program fails the
 //! test, for a skipped test looks just like a passed one.
 //!
 //! `HIGHLANDER_REAL_SECONDS` sets how long a steady state is watched. The default of 25 makes all
@@ -29,6 +30,7 @@ mod comeback;
 mod endpoints;
 mod failover;
 mod http;
+mod incidents;
 mod ingress;
 mod json;
 #[path = "../judge/mod.rs"]
@@ -44,11 +46,14 @@ mod prometheus;
 mod proxy;
 mod proxy_restart;
 mod recorder;
+mod release;
+mod rollout;
 mod rules;
 mod scene_verdict;
 mod scenes;
 mod senders;
 mod series;
+mod signals;
 mod stage;
 mod steady;
 mod storage;
@@ -60,3 +65,5 @@ mod twin;
 mod verdict;
 mod verify;
 mod versions;
+#[path = "../program/dist/yaml.rs"]
+mod yaml;

@@ -18,6 +18,7 @@ use crate::pair::{HEAVY, LIGHT, Pair};
 use crate::program::{Program, START_MAX, free_port, fresh_dir};
 use crate::prometheus::{Batches, Edition, Prometheus, Setup, peer};
 use crate::proxy::Proxy;
+use crate::signals::Signals;
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
 use crate::target::Target;
@@ -51,6 +52,7 @@ fn write_by(
     };
     let (before, target) = (cloud.requests().len(), Target::start(10));
     let (proxy, node) = cloud.proxy(name, &entries("through"), variables);
+    let signals = Signals::watch(&cloud.dir, [&proxy]);
     let own = if is_compared { entries("direct") } else { String::new() };
     let config = format!(
         "global: {{scrape_interval: 1s}}\nscrape_configs:\n- {{job_name: load, metrics_path: /replica/1, \
@@ -86,8 +88,13 @@ fn write_by(
         (0..stanzas.len())
             .all(|number| ways.iter().all(|way| stored(&requests, way, number).is_some()))
     });
-    prometheus.kill();
     let requests = cloud.requests().split_off(before);
+    signals.explain(&["HighlanderNoStandby"]);
+    match stanzas.iter().any(|(url, ..)| url.ends_with("/moved")) {
+        true => signals.assert_fault_said("endpoint", "or each request goes out twice"),
+        false => signals.assert_quiet(),
+    }
+    prometheus.kill();
     for (number, (_, keys, owner)) in stanzas.iter().enumerate() {
         let all = Vec::from_iter(ways.iter().filter_map(|way| stored(&requests, way, number)));
         assert!(all.iter().all(|it| it["owner"] == *owner), "{keys}: {all:#?}");
@@ -269,12 +276,16 @@ fn tokens_are_asked_for_and_proxies_are_used_as_by_prometheus() {
 fn a_proxy_that_refuses_costs_no_data_and_is_named() {
     let cloud = Cloud::start(&fresh_dir("managed-proxy"), 0);
     let (_tinyproxy, port) = tinyproxy(&cloud.dir);
-    for (name, url) in [("plain", STORE), ("tunnel", "https://$TLS/store")] {
-        let (proxy, node) =
+    let target = Target::start(10);
+    for (number, name, url) in [(1, "plain", STORE), (2, "tunnel", "https://$TLS/store")] {
+        let (proxy, _) =
             cloud.proxy(name, &format!("- {{url: '{url}', proxy_url: '127.0.0.1:{port}'}}"), &[]);
+        let signals = Signals::watch(&cloud.dir, [&proxy]);
         assert_eq!(http::status(proxy.address(), "/").ok(), Some(502), "{name}");
-        let status = http::get(node.admin, "/status").expect("a page");
-        assert!(status.contains("its proxy answers 407"), "{status}");
+        let sender = replica(&cloud, number, "", &target, &proxy);
+        await_that("the source tries again", || sender.samples_retried() > 0.0);
+        sender.assert_nothing_failed();
+        signals.assert_wait_said("its proxy answers 407");
     }
 }
 
@@ -287,6 +298,7 @@ fn a_denial_reaches_the_source_only_when_a_new_token_is_denied_too() {
         OAUTH2.replace("/token", "/moved-token")
     );
     let (proxy, node) = cloud.proxy("proxy", &stanza, &[]);
+    let signals = Signals::watch(&cloud.dir, [&proxy]);
     let ask = || http::status(proxy.address(), "/?highlander_source=a").expect("an answer");
     assert_eq!(ask(), 503);
     let deadline = Instant::now() + START_MAX;
@@ -299,6 +311,11 @@ fn a_denial_reaches_the_source_only_when_a_new_token_is_denied_too() {
         .to_string();
     assert!(words.starts_with("status 403: not with Bearer ****"), "{words}");
     assert!(cloud.requests().iter().filter(|it| it["issued"][0].is_string()).count() > 1);
+    let target = Target::start(10);
+    let sender = replica(&cloud, HEAVY, "highlander_source=a", &target, &proxy);
+    let failed = "prometheus_remote_storage_samples_failed_total";
+    await_that("the sender drops a request", || sender.metric(failed) > 0.0);
+    signals.assert_loss_said(&proxy, "denied", "403");
     cloud.assert_no_secret_in(&proxy, &node, &words);
 }
 
@@ -325,9 +342,10 @@ fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
 #[test]
 fn a_redirect_from_https_to_http_is_followed_only_without_credentials() {
     let (cloud, target) = (Cloud::start(&fresh_dir("managed-to-http"), 0), Target::start(10));
-    let [(open, _), (guarded, node)] = [("open", ""), ("guarded", OAUTH2)].map(|(name, keys)| {
+    let [(open, _), (guarded, _)] = [("open", ""), ("guarded", OAUTH2)].map(|(name, keys)| {
         cloud.proxy(name, &format!("- {{url: 'https://$TLS/moved-to-http/{name}', {keys}}}"), &[])
     });
+    let signals = [&open, &guarded].map(|it| Signals::watch(&cloud.dir, [it]));
     let [_first, second] = [(HEAVY, &open), (LIGHT, &guarded)]
         .map(|(number, to)| replica(&cloud, number, "highlander_source=a", &target, to));
     let at =
@@ -340,8 +358,9 @@ fn a_redirect_from_https_to_http_is_followed_only_without_credentials() {
     let redirected = at("/moved-to-http/guarded");
     assert!(redirected.iter().all(|it| it["headers"]["authorization"].is_string()));
     await_that("the source tries again", || second.samples_retried() > 0.0);
-    let status = http::get(node.admin, "/status").expect("a page");
-    assert!(status.contains("not followed: the credentials would go without TLS"), "{status}");
+    // The storage takes nothing without credentials.
+    signals[0].assert_loss_said(&open, "denied", "401");
+    signals[1].assert_wait_said("not followed: the credentials would go without TLS");
 }
 
 #[test]
@@ -360,6 +379,7 @@ fn copies_for_the_next_leader_carry_no_secret() {
             );
             cloud.proxy(&format!("node-{own}"), &config, &[])
         });
+        let signals = Signals::watch(&cloud.dir, nodes.iter().map(|(proxy, _)| proxy));
         // With a common target, all of a standby's samples may be covered as they come, and none is written down.
         let other_target = Target::start(10);
         // One of the two replicas writes to the follower, which relays its requests.
@@ -408,6 +428,9 @@ fn copies_for_the_next_leader_carry_no_secret() {
                 others.iter().any(|it| has(it.1, path) && secrets.first_in(it.1).is_some());
             assert!(is_found, "the search misses the credential of {path}");
         }
+        // The two share no series, so each gets a seat of its own.
+        signals.explain(&["HighlanderNoStandby"]);
+        signals.assert_quiet();
     });
 }
 

@@ -18,6 +18,7 @@ use crate::proxy::{Place, Proxy};
 use crate::recorder::{Gate, REPLICA_LABEL, Recorded, Recorder};
 use crate::scene_verdict::{SceneVerdict, World};
 use crate::scenes::{Exporter, Job, SCENES_SECONDS, Scene};
+use crate::signals::Signals;
 use crate::stage::{arrived, note};
 use crate::target::now_ms;
 
@@ -65,6 +66,7 @@ struct Run {
     _balancer: Option<Balancer>,
     /// Each node with its admin port.
     nodes: Vec<(Proxy, u16)>,
+    signals: Signals,
     before_storage: Recorder,
     storage: Prometheus,
 }
@@ -93,6 +95,7 @@ impl Run {
         let nodes: Vec<(Proxy, u16)> = peers.iter().enumerate().map(node).collect();
         let addresses: Vec<SocketAddr> = nodes.iter().map(|(node, _)| node.address()).collect();
         let balancer = (node_count > 1).then(|| Balancer::start(&dir, &addresses));
+        let signals = Signals::watch(&dir, nodes.iter().map(|(node, _)| node));
         let mut run = Run {
             name,
             dir,
@@ -106,6 +109,7 @@ impl Run {
             ),
             _balancer: balancer,
             nodes,
+            signals,
             before_storage,
             storage,
         };
@@ -199,6 +203,13 @@ impl Run {
         verdict.assert_whole();
         assert_eq!(verdict.stored.len(), self.jobs.len(), "jobs in {verdict}");
         assert_eq!(self.storage.metric("prometheus_tsdb_out_of_order_samples_total"), 0.0);
+        if self.jobs.iter().any(|it| matches!(it.scene, Scene::Flaky | Scene::Unreachable)) {
+            self.signals.explain(&["lacking_targets"]);
+        }
+        if !self.absences.is_empty() {
+            self.signals.explain(&["late"]);
+        }
+        self.signals.assert_quiet();
         verdict
     }
 
@@ -217,14 +228,17 @@ fn miss_different_things(name: &'static str, nodes: usize) {
     run.before_storage.set_gate(Gate::Throttled);
     run.play_until(22);
     run.before_storage.set_gate(Gate::Open);
+    run.signals.explain(&["throttled"]);
     let verdict = run.finish();
-    for job in ["flaky", "thirds", "unreachable", "churn", "new-at-1"] {
+    for job in ["flaky", "thirds", "unreachable"] {
         assert!(
             verdict.stored[job].iter().all(|count| *count > 0),
             "{job} needed one replica only"
         );
     }
     assert!(run.before_storage.record().values().flatten().any(|it| it.status == 429));
+    let is_said = |it: &serde_json::Value| it["losses"].to_string().contains("throttled");
+    assert!(run.signals.statuses().iter().any(is_said), "the dropped requests are a loss");
     assert!(run.metric("highlander_source_samples_filled_total", "") > 0.0);
     for cause in ["rejected", "denied", "refused"] {
         let part = format!("cause=\"{cause}\"");

@@ -88,4 +88,5 @@ fn of_two_shards_with_two_replicas_and_one_url_nothing_is_missing_whoever_dies_o
     }
     [first, second].iter().chain(&back).for_each(Prometheus::assert_nothing_failed);
     stage.proxy.assert_handed_over(5);
+    stage.signals.assert_quiet();
 }

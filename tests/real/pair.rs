@@ -139,7 +139,7 @@ impl Pair {
 
     /// Waits until the samples scraped by now are stored. From the first election on nothing is
     /// missing and nothing overlaps, the stored samples of a running replica equal its own, and
-    /// these replicas report no failure.
+    /// these replicas report no failure. Status and alerts agree.
     pub fn assert_whole(&self, replicas: &[u64]) {
         let expected = Expected {
             series: SERIES + ADDED.len(),
@@ -167,6 +167,10 @@ impl Pair {
                 assert_eq!(foreign, 0, "samples that replica {} has not", setup.replica);
             }
         }
+        if self.running.iter().any(Option::is_none) {
+            self.stage.signals.explain(&["lost_standby", "HighlanderNoStandby"]);
+        }
+        self.stage.signals.assert_quiet();
     }
 
     /// Runs `highlander verify` on a storage, for the time from the first election until `to_ms`. Both replicas have to run.

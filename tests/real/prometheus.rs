@@ -217,7 +217,11 @@ impl Prometheus {
     /// Starts a Prometheus 3.x with this configuration. A second start under the same name finds the
     /// data of the first.
     pub fn start_with(dir: &Path, name: &str, config: &str) -> Prometheus {
-        run(dir, name, Edition::New, free_port(), config, &[])
+        Prometheus::start_on(dir, name, free_port(), config)
+    }
+
+    pub fn start_on(dir: &Path, name: &str, port: u16, config: &str) -> Prometheus {
+        run(dir, name, Edition::New, port, config, &[])
     }
 
     pub fn reload(&self, config: &str) {

@@ -46,7 +46,11 @@ impl Proxy {
 
     /// With `HIGHLANDER_BEFORE` the first process is of that earlier build, and each restart an
     /// upgrade.
-    pub fn start_at(place: Place) -> Proxy {
+    pub fn start_at(mut place: Place) -> Proxy {
+        if !place.args.iter().any(|it| it == "--admin") {
+            let admin = SocketAddr::new(place.address.ip(), free_port());
+            place.args.extend(["--admin".into(), admin.to_string()]);
+        }
         let earlier = env::var("HIGHLANDER_BEFORE").ok();
         Proxy { program: serve(&place, earlier.as_deref().unwrap_or(THIS_BUILD)), place }
     }
@@ -87,9 +91,18 @@ impl Proxy {
         self.place.address
     }
 
+    pub fn admin(&self) -> SocketAddr {
+        let given = self.place.args.iter().skip_while(|it| *it != "--admin").nth(1);
+        given.and_then(|it| it.parse().ok()).expect("each node has an admin listener")
+    }
+
     /// The log of all its processes, one after the other.
     pub fn log(&self) -> String {
         self.program.log()
+    }
+
+    pub fn log_file(&self) -> PathBuf {
+        self.program.log_file()
     }
 
     /// The lines of its log about the election, without their times.

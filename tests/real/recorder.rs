@@ -52,6 +52,8 @@ pub enum Gate {
     Open,
     /// Every request is answered with 429.
     Throttled,
+    /// Every request is answered with 400.
+    Rejecting,
     /// Connections of this replica are closed at their next request.
     ClosedTo(usize),
 }
@@ -103,11 +105,14 @@ fn serve(from: TcpStream, to: SocketAddr, state: &Mutex<State>) -> io::Result<()
         if samples.iter().any(is_closed) {
             return Ok(());
         }
-        let (head, body) = if gate == Gate::Throttled {
-            ("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n".to_owned(), Vec::new())
-        } else {
-            to.get_mut().write_all(&[head.as_bytes(), &body].concat())?;
-            read_message(&mut to)?
+        let own = |status| (format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n"), Vec::new());
+        let (head, body) = match gate {
+            Gate::Throttled => own("429 Too Many Requests"),
+            Gate::Rejecting => own("400 Bad Request"),
+            Gate::Open | Gate::ClosedTo(_) => {
+                to.get_mut().write_all(&[head.as_bytes(), &body].concat())?;
+                read_message(&mut to)?
+            }
         };
         let status = head.split(' ').nth(1).and_then(|it| it.parse().ok()).expect("a status");
         let (mut state, answered_ms) = (lock(state), now_ms());

@@ -102,4 +102,6 @@ fn a_pair_of_vmalerts_fails_over_and_no_series_of_their_rule_has_a_hole_or_anyth
     let parts = [BIGGER, LOST, VACANT];
     assert!(told.len() == 3 && told.iter().zip(parts).all(|(l, p)| l.contains(p)), "{told:#?}");
     stage.proxy.assert_handed_over(1);
+    stage.signals.explain(&["lost_standby"]);
+    stage.signals.assert_quiet();
 }

@@ -35,9 +35,9 @@ enum Limit {
     PartOfScrape,
     /// A replica has read a value more than half an interval after the time that it has given the sample.
     ReadLate,
-    /// The promoted replica has dropped its sample of that round after a 429, and has moved on.
+    /// The promoted replica has dropped its sample of that round, or its stale marker, after a 429.
     Throttled,
-    /// The replica's scrape before this one failed, and was off schedule after a standstill.
+    /// A scrape has failed right after a standstill, less than a round from its replica's next or last one.
     AfterPause,
 }
 
@@ -99,7 +99,9 @@ impl SceneVerdict {
             judged.for_each(|it| counts[for_judge(it).replica] += 1);
             // A relabelled series ends while a replica goes on with it: its sum is judged instead.
             if !series.is_relabelled() {
-                verdict.judge_series(series, &world.period, &lost);
+                let changes = series.job.scene.changes_targets();
+                let is_replaced = |sample| changes && differ_at(&all, sample);
+                verdict.judge_series(series, &world.period, &lost, is_replaced);
             }
         }
         for counter in all.iter().filter(|it| it.name() == COUNTER) {
@@ -139,13 +141,29 @@ impl SceneVerdict {
         }
     }
 
-    fn judge_series(&mut self, series: &Witness, period: &Range<i64>, lost: &[LostSpan]) {
+    /// `is_replaced`: the series' target comes or goes, while the other replica has one that this lacks.
+    fn judge_series(
+        &mut self,
+        series: &Witness,
+        period: &Range<i64>,
+        lost: &[LostSpan],
+        is_replaced: impl Fn(Sample) -> bool,
+    ) {
         let acknowledged: Vec<Sample> = series.acknowledged.iter().map(for_judge).collect();
         let stored: Vec<Sample> = series.stored.iter().map(for_judge).collect();
         let interval = |time| Interval::even(series.interval_ms(), series.jitter_at(time));
         let case = Case { acknowledged: &acknowledged, stored: &stored, interval: &interval };
         for finding in case.findings() {
             let (sample, limit) = match finding {
+                Finding::Missing { sample, .. }
+                    if series.lacks_beside(sample) && is_replaced(sample) =>
+                {
+                    continue;
+                }
+                Finding::FalseMarker { goes_on, .. } if is_replaced(goes_on) => continue,
+                Finding::FalseMarker { marker, goes_on } if series.follows_too_soon(marker) => {
+                    (goes_on, Some(Limit::AfterPause))
+                }
                 Finding::Missing { sample, before: None, after: Some(after) }
                     if after.time - sample.time <= interval(sample.time).gap
                         || series.is_overtaken(sample, after) =>
@@ -161,9 +179,11 @@ impl SceneVerdict {
                     (sample, series.limit_of(sample, lost).or(series.limit_of_round(sample)))
                 }
                 Finding::Doubled(_, sample) => (sample, series.limit_of(sample, &[])),
-                Finding::OutOfOrder { sample, .. } | Finding::MissingMarker(sample) => {
-                    (sample, None)
+                Finding::MissingMarker(sample) => {
+                    let is_dropped = |it: &Recorded| it.is_marker() && it.status == 429;
+                    (sample, series.pushed.iter().any(is_dropped).then_some(Limit::Throttled))
                 }
+                Finding::OutOfOrder { sample, .. } => (sample, None),
             };
             if period.contains(&sample.time) {
                 self.note(&[series], sample.time, limit, &finding);
@@ -195,7 +215,10 @@ impl SceneVerdict {
             if !values.is_sorted() {
                 let is_part =
                     buckets.iter().any(|it| it.scrapes_near(time) != buckets[0].scrapes_near(time));
+                let is_dropped = |it: &Recorded| it.time == time && it.status == 429;
+                let is_throttled = buckets.iter().any(|it| it.pushed.iter().any(is_dropped));
                 let limit = is_part.then_some(Limit::PartOfScrape);
+                let limit = limit.or(is_throttled.then_some(Limit::Throttled));
                 self.note(&buckets, time, limit, &("buckets out of order", values));
             }
         }
@@ -263,6 +286,11 @@ impl World<'_> {
         {
             return found.copied();
         }
+        // It also ends a fill of a target that has turned out to be replaced.
+        let ended = pushed.iter().find(|it| it.time == delivered.time && delivered.is_marker());
+        if let Some(it) = ended.filter(|_| self.job(labels).scene.changes_targets()) {
+            return Some(Recorded { replica: it.replica, ..*delivered });
+        }
         let (_, ups) = self.pushed.iter().find(|(it, _)| is_of_target(it, labels, "up"))?;
         let lacks_series = |up: &&Recorded| {
             let is_its = |it: &Recorded| (it.replica, it.time) == (up.replica, up.time);
@@ -324,6 +352,19 @@ impl<'w> Witness<'w> {
         acknowledged.retain(Recorded::is_acknowledged);
         acknowledged.dedup_by_key(|it| (it.time, it.replica));
         Witness { labels, job, pushed, acknowledged, stored, deviations }
+    }
+
+    /// Returns whether the other replica has no value in a sample's round.
+    fn lacks_beside(&self, sample: Sample) -> bool {
+        let mut others = self.pushed.iter().filter(|it| it.replica != Some(sample.replica));
+        !others.any(|it| !it.is_marker() && (it.time - sample.time).abs() <= self.interval_ms() / 2)
+    }
+
+    /// Returns whether a sample's replica has scraped less than a round before, as it does on waking.
+    fn follows_too_soon(&self, sample: Sample) -> bool {
+        let soon = self.interval_ms() / 10..self.interval_ms() * 9 / 10;
+        let mut own = self.pushed.iter().filter(|it| it.replica == Some(sample.replica));
+        own.any(|it| !it.is_marker() && soon.contains(&(sample.time - it.time)))
     }
 
     /// Returns the limit that another push in the round of a missing sample shows.
@@ -451,6 +492,19 @@ impl<'w> Witness<'w> {
         let newest = self.stored.iter().filter(|it| it.time <= time).max_by_key(|it| it.time)?;
         (!newest.is_marker()).then(|| newest.value())
     }
+}
+
+/// Returns whether the other replica had a target that the sample's replica lacked, while the sample waited.
+fn differ_at(all: &[Witness], sample: Sample) -> bool {
+    all.iter().filter(|it| it.name() == "up").any(|up| {
+        let near = up
+            .pushed
+            .iter()
+            .map(for_judge)
+            .filter(|it| (it.time - sample.time).abs() <= 4 * BATCH_WAIT_MS);
+        near.filter(|it| it.replica != sample.replica && !it.is_marker)
+            .any(|it| up.lacks_beside(it))
+    })
 }
 
 /// Returns whether a series has this name, and the target of `other`.

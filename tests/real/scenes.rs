@@ -39,6 +39,13 @@ pub enum Scene {
     Relabelled(usize),
 }
 
+impl Scene {
+    /// Returns whether a replica gets or drops targets before the other.
+    pub fn changes_targets(self) -> bool {
+        matches!(self, Scene::Churn | Scene::NewJob(_))
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct Job {
     pub name: &'static str,

@@ -11,6 +11,7 @@ use crate::ingress::Ingress;
 use crate::program::fresh_dir;
 use crate::prometheus::{Batches, Prometheus, Setup};
 use crate::proxy::Proxy;
+use crate::signals::Signals;
 use crate::storage::{Kind, Storage};
 use crate::target::{Target, now_ms};
 
@@ -26,6 +27,7 @@ pub struct Stage {
     pub target: Target,
     pub storage: Storage,
     pub proxy: Proxy,
+    pub signals: Signals,
     pub ingress: Option<Ingress>,
 }
 
@@ -46,7 +48,8 @@ impl Stage {
         let target = Target::start(series);
         let storage = Storage::start(&dir, kind);
         let proxy = start(&dir, storage.port());
-        Stage { name, started: Instant::now(), dir, target, storage, proxy, ingress: None }
+        let signals = Signals::watch(&dir, [&proxy]);
+        Stage { name, started: Instant::now(), dir, target, storage, proxy, signals, ingress: None }
     }
 
     /// Starts another proxy before ours, which all replicas write through.
@@ -87,6 +90,10 @@ impl Stage {
         tally.assert_exactly_once();
         promoted.assert_nothing_failed();
         assert_eq!(self.proxy.election().len(), lines, "{:#?}", self.proxy.election());
+        if self.target.scrapes().iter().all(|it| it.replica == 1) {
+            self.signals.explain(&["HighlanderNoStandby"]);
+        }
+        self.signals.assert_quiet();
     }
 
     /// Prints a note about this test.

@@ -23,6 +23,9 @@ fn a_storage_that_is_killed_and_back_costs_no_sample_and_promotes_no_other() {
     let mut pair = start("storage-down");
     pair.stage.storage.kill();
     thread::sleep(Duration::from_secs(10));
+    let reason = format!("dial tcp 127.0.0.1:{}: connection refused", pair.stage.storage.port());
+    let said = pair.stage.signals.statuses()[0]["wrong"].to_string();
+    assert!(said.contains(&reason) && pair.stage.proxy.log().contains(&reason), "{said}");
     pair.stage.storage.start_again();
     thread::sleep(BACKOFF_MAX + HEARD);
     pair.assert_whole(&[HEAVY]);

@@ -10,6 +10,7 @@ use crate::pair::HEARD;
 use crate::program::{free_port, fresh_dir};
 use crate::prometheus::Prometheus;
 use crate::proxy::{Place, Proxy};
+use crate::signals::Signals;
 use crate::storage::{Kind, Storage};
 use crate::target::Target;
 
@@ -57,6 +58,7 @@ fn the_page_leads_through_a_trial_to_the_switch_and_back_without_a_gap() {
         block("highlander --remote").replace("127.0.0.1:9092", &admin),
     );
     let mut running = proxy(&dir, address, &line);
+    let signals = Signals::watch(&dir, [&running]);
     let entries = block("remote_write:")
         .replace("storage:8428", &direct)
         .replace("highlander:9091", &address.to_string());
@@ -83,9 +85,10 @@ fn the_page_leads_through_a_trial_to_the_switch_and_back_without_a_gap() {
         String::from_utf8_lossy(&output.expect("it was built").stdout).into_owned()
     };
     await_that("the trial names the target", || {
-        let parts = ["This is a trial", "would be stored", "Only a standby had", "\n  load / far "];
+        let parts =
+            ["This is a trial", "would be stored", "A standby has filled in", "\n  load / far "];
         Some(status()).is_some_and(|it| {
-            it.starts_with("Nothing is missing\n") && parts.iter().all(|part| it.contains(part))
+            it.contains("No loss is known\n") && parts.iter().all(|part| it.contains(part))
         })
     });
     // The times of the first target's `up`, with the replica label and without.
@@ -115,6 +118,9 @@ fn the_page_leads_through_a_trial_to_the_switch_and_back_without_a_gap() {
         times(true).into_iter().max() > last_direct
     });
     thread::sleep(HEARD);
+    // The first server lacks one of two targets.
+    signals.explain(&["lacking_targets", "odd_replica"]);
+    signals.assert_quiet();
     reload(&without(&address.to_string()));
     assert!(running.stop().success());
     let mut all = [times(true), times(false)].concat();

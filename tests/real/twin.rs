@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,8 +19,9 @@ use crate::pair::FIRST_PUSH_MAX;
 use crate::program::{LOCAL, free_port, fresh_dir};
 use crate::prometheus::Prometheus;
 use crate::proxy::{Place, Proxy};
-use crate::recorder::{Labels, REPLICA_LABEL, Recorded, Recorder};
+use crate::recorder::{Labels, REPLICA_LABEL, Recorder};
 use crate::scenes::serve_pages;
+use crate::signals::Signals;
 use crate::stage::{arrived, note};
 use crate::target::now_ms;
 
@@ -95,18 +97,18 @@ fn samples(recorder: &Recorder, period: &Range<i64>) -> BTreeSet<(Labels, i64, u
     all
 }
 
-/// Counts the samples older than `from` that the proxy sent after it, and that the direct copy lacks. A series that
-/// the standby continued while the replicas were still unknown can get its stale marker that late.
-fn filled_late(proxied: &Recorder, direct: &Recorder, from: i64) -> usize {
-    let directly = samples(direct, &(0..from));
-    let count = |(labels, samples): (Labels, Vec<Recorded>)| {
-        let late = samples.iter().filter(|it| it.time < from && it.answered_ms >= from);
-        late.filter(|it| !directly.contains(&(labels.clone(), it.time, it.bits))).count()
-    };
-    proxied.record().into_iter().map(count).sum()
+/// Starts a proxy with default flags for a pair with a replica label. Returns its admin address too.
+pub fn start_proxy(dir: &Path, storage: &Recorder) -> (Proxy, SocketAddr) {
+    let [address, admin] = [(); 2].map(|()| SocketAddr::new(LOCAL, free_port()));
+    let line = format!(
+        "--listen {address} --admin {admin} --remote http://{} --replica-labels {REPLICA_LABEL}",
+        storage.address()
+    );
+    let (dir, args) = (dir.to_owned(), line.split(' ').map(str::to_owned).collect());
+    (Proxy::start_at(Place { dir, name: "node".into(), address, by: Vec::new(), args }), admin)
 }
 
-fn await_push(recorder: &Recorder, replica: usize) {
+pub fn await_push(recorder: &Recorder, replica: usize) {
     let deadline = Instant::now() + 2 * FIRST_PUSH_MAX;
     while !recorder.record().into_values().flatten().any(|it| it.replica == Some(replica)) {
         assert!(Instant::now() < deadline, "replica {replica} has pushed nothing");
@@ -126,20 +128,9 @@ fn while_the_promoted_replica_is_well_the_storage_equals_its_direct_copy_and_the
     // The direct copy keeps its replica label, so one storage has room for both.
     let storage = Prometheus::start_storage(&dir, stored_at.port());
     let [direct, proxied] = [(); 2].map(|()| Recorder::start(stored_at));
-    let (address, admin) = (local(), local());
-    let line = format!(
-        "--listen {address} --admin {admin} --remote http://{} --replica-labels {REPLICA_LABEL}",
-        proxied.address()
-    );
-    let args = line.split(' ').map(str::to_owned).collect();
-    let _proxy = Proxy::start_at(Place {
-        dir: dir.clone(),
-        name: "node".into(),
-        address,
-        by: Vec::new(),
-        args,
-    });
-    let pushed = Recorder::start(address);
+    let (proxy, admin) = start_proxy(&dir, &proxied);
+    let signals = Signals::watch(&dir, [&proxy]);
+    let pushed = Recorder::start(proxy.address());
     let writes = [pushed.address(), direct.address()];
     let replicas = [&writes[..], &writes[..1]].into_iter().enumerate().map(|(replica, writes)| {
         let config = config(replica, exporter.address(), &rules.to_string_lossy(), writes);
@@ -178,12 +169,13 @@ fn while_the_promoted_replica_is_well_the_storage_equals_its_direct_copy_and_the
             .all(|it| count(&through, it) > 20)
     );
     assert!(count(&samples(&pushed, &period), "targets_down") > 0, "the standby has failed");
-    let filled_before_period = filled + filled_late(&proxied, &direct, from) as f64;
-    assert_eq!(sum("highlander_source_samples_filled_total"), filled_before_period);
+    assert_eq!(sum("highlander_source_samples_filled_total"), filled);
     assert_eq!(sum("highlander_source_samples_missed_total"), 0.0);
     assert_eq!(storage.metric("prometheus_tsdb_out_of_order_samples_total"), 0.0);
     // The standby's failing target is a fault of its own.
     let status = Json::read(&http::get(admin.port(), "/api/v1/status").expect("its status"));
     let wrong = Vec::from_iter(status.member("wrong").items().iter().map(Json::text));
     assert!(wrong.iter().all(|it| it.contains("flaky")), "{wrong:#?}");
+    signals.explain(&["lacking_targets"]);
+    signals.assert_quiet();
 }

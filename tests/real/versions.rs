@@ -54,6 +54,8 @@ fn assert_all_is_stored(stage: &Stage, others: &[Storage]) {
     sender.assert_nothing_failed();
     let log = stage.proxy.log();
     assert_eq!(log.matches(DOWNGRADED).count(), 1, "{log}");
+    stage.signals.explain(&["HighlanderNoStandby"]);
+    stage.signals.assert_quiet();
 }
 
 #[test]

@@ -10,29 +10,31 @@ use crate::judge::Finding;
 const COLUMNS: [&str; 5] = ["missing", "doubled", "out of order", "false markers", "wrong runs"];
 
 /// The first four columns count in a million rounds. The last counts, in a million runs, those that
-/// fail the world's own check, as of what a query sees.
+/// fail the world's own check, as of what a query sees, or exceed the bound on the ledger's work.
 #[rustfmt::skip]
 const CEILINGS: &[(&str, [u64; 5])] = &[
     //                           missing  doubled   order  markers    runs
     ("plain",                  [      0,       0,       0,       0,       0]),
     ("healthy",                [  1_401,      38,       0,       0,   1_701]),
-    ("failed scrapes",         [  1_377,      83,       0,     135,       0]),
-    ("missed scrapes",         [    880,     107,       5,     204,       0]),
-    ("well promoted",          [    881,      11,       0,       0,   2_040]),
-    ("relabelling",            [  3_033,      10,       4,       7,       0]),
-    ("long cut",               [  3_183,       0,       0,   5_506,       0]),
+    ("failed scrapes",         [  1_363,      92,       0,     135,       0]),
+    ("missed scrapes",         [    891,     130,       7,     204,   1_020]),
+    ("well promoted",          [    870,      30,       0,       0,   3_060]),
+    ("relabelling",            [  3_035,      10,       4,       7,       0]),
+    ("rollout",                [    202,       0,       0,      16,       0]),
+    ("long cut",               [  3_266,       0,       0,   5_610,       0]),
     ("series limit",           [ 54_456,       0,       0,       0,       0]),
-    ("own counters",           [ 20_423,       0,     272,     542,   6_801]),
-    ("own counters, mixed",    [ 34_533,     443,      99,   9_124,       0]),
-    ("common counters",        [ 14_409,     499,     239,   1_047,       0]),
-    ("mixed",                  [ 13_356,     520,     200,   1_498,   1_020]),
-    ("changing",               [ 10_031,     584,     273,     825,       0]),
-    ("hindrances",             [  5_092,     418,     173,   1_007,       0]),
-    ("cluster",                [  2_489,   3_806,  26_351,       0,       0]),
-    ("cluster, hindrances",    [ 35_812,   2_535,  15_895,       0,       0]),
-    ("cluster, planned stops", [     15,     182,       0,       0,       0]),
-    ("cluster, two deaths",    [106_692,  10_349,  15_839,       0,       0]),
-    ("cluster, all killed",    [    744,     701,   1_216,       0,       0]),
+    ("own counters",           [ 20_416,       0,     272,     542,   6_801]),
+    ("own counters, mixed",    [ 34_837,     462,     123,   8_946,       0]),
+    ("common counters",        [ 14_424,     466,     223,     997,       0]),
+    ("mixed",                  [ 13_259,     503,     186,   1_444,   1_020]),
+    ("changing",               [  9_955,     597,     280,     898,       0]),
+    ("hindrances",             [  5_061,     442,     194,     971,       0]),
+    ("cluster",                [  3_211,   3_041,  17_834,       0,       0]),
+    ("cluster, hindrances",    [ 41_000,   2_975,  13_472,       0,       0]),
+    ("cluster, planned stops", [      0,     187,       0,       0,       0]),
+    ("cluster, scaling",       [      0,       0,       0,       0,       0]),
+    ("cluster, two deaths",    [ 82_838,   8_663,  17_876,       0,       0]),
+    ("cluster, all killed",    [    661,     644,     680,       0,       0]),
 ];
 
 /// Other seeds may have twice the ceiling and this much more, since one long outage can outweigh a

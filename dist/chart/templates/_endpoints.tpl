@@ -16,6 +16,13 @@ here, and not in the pod.
 {{- end -}}
 {{- end -}}
 
+{{/* Takes a value's path and a URL, and fails unless the program would take that URL's scheme. */}}
+{{- define "highlander.url" -}}
+{{- if not (regexMatch "^(?i)\\s*https?://[^/\\s]" (index . 1 | toString)) -}}
+{{- fail (print (index . 0) " must begin with http:// or https:// and a host") -}}
+{{- end -}}
+{{- end -}}
+
 {{/* Copies the map `given`, a section of this `kind`, into `out`. */}}
 {{- define "highlander.section" -}}
 {{- $proxy := "proxy_url no_proxy proxy_from_environment proxy_connect_header" -}}
@@ -27,7 +34,7 @@ here, and not in the pod.
   "tls_config" "ca_file cert_file key_file server_name insecure_skip_verify min_version max_version"
   "queue" "dir max_size on_full sync max_in_flight min_backoff max_backoff on_removed"
   "sigv4" "region access_key secret_key profile role_arn external_id service_name use_fips_sts_endpoint"
-  "oauth2" (print "client_id client_secret client_secret_file token_url scopes endpoint_params grant_type tls_config " $proxy)
+  "oauth2" (print "client_id client_id_file client_secret client_secret_file token_url scopes endpoint_params grant_type tls_config " $proxy)
   "azuread" "cloud scope oauth workload_identity managed_identity"
   "oauth" "client_id client_secret tenant_id"
   "workload_identity" "client_id tenant_id token_file_path"
@@ -39,10 +46,15 @@ here, and not in the pod.
 {{- $key = get $renamed $key | default $key -}}
 {{- $path := print $.path "." $typed -}}
 {{- $is_map := kindIs "map" $value -}}
+{{- if has $key (list "url" "token_url") -}}
+{{- include "highlander.url" (list $path $value) -}}
+{{- end -}}
 {{- if has $key (list "write_relabel_configs" "convert_nhcb_to_classic") -}}
 {{- if $value -}}
 {{- fail (print $path " would change the data: leave it in the remoteWrite of the Prometheus that sends") -}}
 {{- end -}}
+{{- else if and $is_map (not $value) (has (print $key "_file") $known) -}}
+{{- /* The operator writes `ca: {}` and `cert: {}` where there is none. */ -}}
 {{- else if and $is_map (has (print $key "_file") $known) -}}
 {{- /* The operator's reference to a key of a Secret or a ConfigMap. */ -}}
 {{- $reference := $value.secret | default $value.configMap | default $value -}}

@@ -19,6 +19,9 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
 {{- end -}}
 
 {{- define "highlander.secret" -}}
@@ -30,6 +33,18 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- with .Values.serviceAccount -}}
 {{- .name | default (ternary (include "highlander.name" $) "" (not (empty (or .create .annotations)))) -}}
 {{- end -}}
+{{- end -}}
+
+{{/* The top-level keys of the program's configuration. */}}
+{{- define "highlander.keys" -}}
+listen web_config admin admin_web_config remote remote_user remote_password remote_password_file remote_ca_file
+remote_cert_file remote_key_file remote_server_name remote_insecure_skip_verify remote_timeout health_tick
+health_expiry health_expiry_max instance_id source_identity trusted_proxies replica_labels tenant_headers
+trust_weight max_body merge hold_window gap_wait hold_memory hold_dir hold_dir_size max_decoded max_lag
+min_coverage state max_connections max_groups max_sources cores driver shutdown_timeout log_format log_level
+cluster_bind cluster_connect cluster_advertise cluster_name cluster_key_file cluster_insecure cluster_size
+cluster_lease cluster_lease_ca_file cluster_lease_cert_file cluster_lease_key_file cluster_lease_user
+cluster_lease_password_file cluster_mode cluster_copies cluster_settle remote_write sources
 {{- end -}}
 
 {{/* The program's configuration. What the values say under `config` comes last. */}}
@@ -71,7 +86,17 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if gt $replicas 2 -}}
 {{- $_ := set $config "cluster_size" $replicas -}}
 {{- end -}}
-{{- $config = mergeOverwrite $config (deepCopy .Values.config) -}}
+{{- $known := regexSplit "[ \n]" (include "highlander.keys" .) -1 -}}
+{{- range $typed, $value := .Values.config -}}
+{{- $key := regexReplaceAll "([a-z0-9])([A-Z])" $typed "${1}_${2}" | lower | replace "-" "_" | replace "." "_" -}}
+{{- if not (has $key $known) -}}
+{{- fail (print "config." $typed " is no key that Highlander takes. There are: " (join ", " $known)) -}}
+{{- end -}}
+{{- if and (eq $key "remote") (ne (toString $value | lower) "none") -}}
+{{- include "highlander.url" (list "config.remote" $value) -}}
+{{- end -}}
+{{- $_ := set $config $key $value -}}
+{{- end -}}
 {{- with dig "limits" "memory" "" (.Values.resources | default dict) -}}
 {{- $hold := include "highlander.bytes" (list $config.hold_memory 1024) | float64 -}}
 {{- if gt $hold (include "highlander.bytes" (list . 1000) | float64) -}}

@@ -9,5 +9,5 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yml" | nindent 2 }}
+  {{- .Files.Get "files/alerts.yml" | replace "runbook_url: RUNBOOK.md" (print "runbook_url: " (.Values.prometheusRule.runbookUrl | default "RUNBOOK.md")) | nindent 2 }}
 {{- end }}

@@ -19,7 +19,14 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "highlander.name" . }}
-  labels: {{- include "highlander.labels" . | nindent 4 }}
+  labels:
+    {{- include "highlander.labels" . | nindent 4 }}
+    {{- with dig "labels" dict (.Values.service | default dict) }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  {{- with dig "annotations" dict (.Values.service | default dict) }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   {{- $type := dig "type" "ClusterIP" (.Values.service | default dict) }}
   {{- if ne $type "ClusterIP" }}

@@ -30,7 +30,7 @@ spec:
     metadata:
       labels:
         {{- include "highlander.selector" . | nindent 8 }}
-        {{- with .Values.podLabels }}
+        {{- with merge (deepCopy (.Values.podLabels | default dict)) (.Values.commonLabels | default dict) }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
@@ -51,14 +51,14 @@ spec:
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        {{- if not $is_open_shift }}
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        {{- end }}
-        seccompProfile: {type: RuntimeDefault}
+      {{- $pod := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") }}
+      {{- if not $is_open_shift }}
+      {{- $pod = merge $pod (dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532) }}
+      {{- end }}
+      {{- range $key, $value := .Values.podSecurityContext }}
+      {{- $_ := set $pod $key $value }}
+      {{- end }}
+      securityContext: {{- toYaml $pod | nindent 8 }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -126,10 +126,11 @@ spec:
             httpGet: {path: /-/ready, port: admin}
             periodSeconds: 2
             failureThreshold: 2
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          {{- $container := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+          {{- range $key, $value := .Values.securityContext }}
+          {{- $_ := set $container $key $value }}
+          {{- end }}
+          securityContext: {{- toYaml $container | nindent 12 }}
           resources: {{- toYaml $resources | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /etc/highlander, readOnly: true}

@@ -19,6 +19,7 @@ use monoio_http::h1::codec::encoder::GenericEncoder;
 use monoio_http::h1::payload::{FixedPayload, Payload};
 use rustls::ClientConfig;
 
+use super::answer::Answer;
 use super::sealed::Sealed;
 use crate::body::{now_ms, write_request};
 use crate::fault::{During, Fault};
@@ -61,14 +62,6 @@ pub struct Request {
     body: Bytes,
     whole: Bytes,
     pub shape: Shape,
-}
-
-/// The parts of an answer that matter here.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Answer {
-    pub status: u16,
-    /// The peer closes the connection after this answer.
-    pub is_last: bool,
 }
 
 pub struct Connection {

@@ -9,7 +9,7 @@ use monoio::io::{AsyncReadRent, AsyncWriteRentExt};
 use monoio::net::TcpStream;
 use rustls::{ClientConfig, ClientConnection};
 
-use super::client::Answer;
+use super::answer::Answer;
 use crate::fault::{During, Fault};
 use crate::tls;
 

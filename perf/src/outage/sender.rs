@@ -5,14 +5,15 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::clock_ms;
 use super::stencil::Stencil;
 use super::storage::Tenant;
+use crate::body::now_ms;
+use crate::fault::Fault;
 use crate::fleet::{Fleet, Replica};
 use crate::replica::{
     ANSWER_TIMEOUT, BACKOFF_MAX, BACKOFF_MIN, INTERVAL_MS, Pushing, SharedAnswers,
@@ -31,11 +32,31 @@ pub struct Sender {
 }
 
 struct Shard {
-    to: (SocketAddr, Tenant),
+    to: (Service, Tenant),
     path: &'static str,
     client: Option<Client>,
     answers: SharedAnswers,
     stop: Arc<AtomicBool>,
+}
+
+/// Gives each new connection the next ready node, and moves no connection, as a Kubernetes Service does.
+#[derive(Clone)]
+pub struct Service(Arc<Mutex<Vec<SocketAddr>>>);
+
+impl Service {
+    pub fn of(nodes: &[SocketAddr]) -> Service {
+        Service(Arc::new(Mutex::new(nodes.to_vec())))
+    }
+
+    pub fn set(&self, nodes: Vec<SocketAddr>) {
+        *self.0.lock().expect("nobody panics with it") = nodes;
+    }
+
+    fn next_address(&self) -> SocketAddr {
+        let mut nodes = self.0.lock().expect("nobody panics with it");
+        nodes.rotate_left(1);
+        nodes[0]
+    }
 }
 
 impl Wal {
@@ -46,6 +67,7 @@ impl Wal {
         }
         shards.retain(|stencils| !stencils.is_empty());
         let path = match replica.number {
+            _ if replica.is_labelled => "/api/v1/write",
             0 => "/api/v1/write?highlander_source=a&highlander_weight=50",
             _ => "/api/v1/write?highlander_source=b&highlander_weight=10",
         };
@@ -56,7 +78,7 @@ impl Wal {
 impl Sender {
     /// Rounds count from the start of `skipped_ms`. Requests that were due within it are never sent.
     pub fn start(
-        to: (SocketAddr, Tenant),
+        (service, tenant): (&Service, Tenant),
         wal: &Arc<Wal>,
         skipped_ms: Range<i64>,
         answers: &SharedAnswers,
@@ -64,7 +86,13 @@ impl Sender {
         let stop = Arc::new(AtomicBool::new(false));
         let start = |number: usize| {
             let (answers, stop) = (answers.clone(), stop.clone());
-            let shard = Shard { to, path: wal.path, client: None, answers, stop };
+            let shard = Shard {
+                to: (service.clone(), tenant),
+                path: wal.path,
+                client: None,
+                answers,
+                stop,
+            };
             let (wal, skipped_ms) = (wal.clone(), skipped_ms.clone());
             thread::spawn(move || _ = shard.run(&wal.shards[number], skipped_ms))
         };
@@ -86,9 +114,11 @@ impl Shard {
     }
 
     fn deliver(&mut self, body: &[u8], samples: usize) -> Option<()> {
-        let mut backoff = BACKOFF_MIN;
+        let (began, mut backoff) = (Instant::now(), BACKOFF_MIN);
         loop {
-            let pause = match self.push(body, samples) {
+            let answer = self.push(body, samples);
+            self.answers.lock().expect("nobody panics with it").on_waited(began.elapsed());
+            let pause = match answer {
                 Some(Answer { status: ..500, .. }) => return Some(()),
                 answer => answer.and_then(|it| it.retry_after).unwrap_or(backoff),
             };
@@ -98,10 +128,11 @@ impl Shard {
     }
 
     fn push(&mut self, body: &[u8], samples: usize) -> Option<Answer> {
-        let (began, (address, tenant)) = (Instant::now(), self.to);
-        let open = || Client::open_with_timeout(address, ANSWER_TIMEOUT).ok();
+        let (began, (service, tenant)) = (Instant::now(), &self.to);
+        let open = || Client::open_with_timeout(service.next_address(), ANSWER_TIMEOUT).ok();
         let mut client = self.client.take().or_else(open);
-        let answer = client.as_mut().and_then(|it| it.push_as(tenant.name(), self.path, body).ok());
+        let answer =
+            client.as_mut().and_then(|it| it.push_as(&tenant.0.to_string(), self.path, body).ok());
         self.client = client.filter(|_| answer.as_ref().is_some_and(|it| !it.closes));
         let is_accepted = matches!(answer, Some(Answer { status: 200..300, .. }));
         self.answers.lock().expect("nobody panics with it").add(began, is_accepted, samples);
@@ -120,4 +151,8 @@ impl Shard {
             }
         }
     }
+}
+
+pub fn clock_ms() -> Result<i64, Fault> {
+    Ok(now_ms()?.cast_signed())
 }

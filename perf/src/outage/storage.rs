@@ -13,8 +13,9 @@ use std::time::{Duration, Instant};
 
 use crate::endpoint::{ACCEPTED, BUFFER_BYTES, read_request_with};
 use crate::fault::{During, Fault};
+use crate::fleet::{Fleet, Replica};
 use crate::reading::Reader;
-use crate::replica::INTERVAL_MS;
+use crate::replica::{INTERVAL_MS, put_labels};
 
 const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n";
 
@@ -22,11 +23,7 @@ const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length:
 const LATENCY: Duration = Duration::from_millis(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tenant {
-    /// The outage and the limit of speed are this tenant's.
-    Failing,
-    Healthy,
-}
+pub struct Tenant(pub usize);
 
 /// Its threads end with the process.
 pub struct Storage {
@@ -38,7 +35,10 @@ pub struct Storage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rounds {
     stored: u64,
+    /// A later sample of the series is stored, so these are lost.
     missing: u64,
+    /// These are due, and may still come.
+    overdue: u64,
     doubled: u64,
     out_of_order: u64,
     /// The newest sample came once more, which storages ignore.
@@ -51,7 +51,7 @@ struct Shared {
     is_down: AtomicBool,
     /// The moment at which all samples so far are worked off.
     busy_until: Mutex<Instant>,
-    tenants: [Mutex<Series>; 2],
+    tenants: Vec<Mutex<Series>>,
 }
 
 #[derive(Default)]
@@ -64,19 +64,24 @@ struct Series {
 }
 
 impl Tenant {
-    pub fn name(self) -> &'static str {
-        match self {
-            Tenant::Failing => "failing",
-            Tenant::Healthy => "healthy",
-        }
-    }
+    /// The outage and the limit of speed are this tenant's.
+    pub const FAILING: Tenant = Tenant(0);
+    pub const HEALTHY: Tenant = Tenant(1);
 }
 
 impl Storage {
-    pub fn start(reader: Reader, samples_per_s: f64) -> Result<Storage, Fault> {
+    pub fn start(fleet: &Fleet, series: &[usize], samples_per_s: f64) -> Result<Storage, Fault> {
+        // A smaller fleet's series are the first ones of a larger.
+        let reader = Reader::with_labels(series.iter().copied().max().unwrap_or(0), |number| {
+            let (mut labels, replica) =
+                (Vec::new(), Replica { number: 0, shards: 1, is_labelled: false });
+            put_labels(&mut labels, &fleet.labels(number, replica));
+            labels
+        });
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).during("storage")?;
         let (address, busy_until) = (listener.local_addr()?, Mutex::new(Instant::now()));
-        let (is_down, tenants) = Default::default();
+        let (is_down, tenants) =
+            (AtomicBool::new(false), series.iter().map(|_| Mutex::default()).collect());
         let shared = Arc::new(Shared { reader, samples_per_s, is_down, busy_until, tenants });
         let serving = shared.clone();
         thread::spawn(move || {
@@ -90,9 +95,9 @@ impl Storage {
     }
 
     /// Forgets all samples. Each tenant has so many series from `start_ms` on.
-    pub fn reset(&self, series: [usize; 2], start_ms: i64) {
-        for tenant in [Tenant::Failing, Tenant::Healthy] {
-            let newest_ms = vec![0; series[tenant as usize]];
+    pub fn reset(&self, series: &[usize], start_ms: i64) {
+        for tenant in (0..series.len()).map(Tenant) {
+            let newest_ms = vec![0; series[tenant.0]];
             *self.shared.series(tenant) = Series { start_ms, newest_ms, ..Series::default() };
         }
     }
@@ -107,7 +112,7 @@ impl Storage {
         self.shared.series(tenant).newest_ms.iter().copied().min().unwrap_or_default()
     }
 
-    /// Also counts as missing the rounds before `due_ms` that have not come yet.
+    /// Counts as overdue the rounds before `due_ms` that have not come yet.
     pub fn rounds(&self, tenant: Tenant, due_ms: i64) -> Result<Rounds, Fault> {
         let mut series = self.shared.series(tenant);
         series.unreadable.take().map_or_else(|| Ok(series.rounds_until(due_ms)), Err)
@@ -119,10 +124,10 @@ impl Shared {
         stream.set_nodelay(true)?;
         let mut requests = BufReader::with_capacity(BUFFER_BYTES, stream.try_clone()?);
         loop {
-            let mut tenant = Tenant::Failing;
+            let mut tenant = Tenant::FAILING;
             let on_header = |name: &str, value: &str| {
-                if name.eq_ignore_ascii_case("x-scope-orgid") && value == Tenant::Healthy.name() {
-                    tenant = Tenant::Healthy;
+                if name.eq_ignore_ascii_case("x-scope-orgid") {
+                    tenant = value.parse().map_or(tenant, Tenant);
                 }
             };
             let Some(body) = read_request_with(&mut requests, on_header)? else { return Ok(()) };
@@ -132,12 +137,12 @@ impl Shared {
 
     fn answer(&self, tenant: Tenant, body: &[u8]) -> &'static [u8] {
         // Relaxed: a lone flag.
-        if tenant == Tenant::Failing && self.is_down.load(Ordering::Relaxed) {
+        if tenant == Tenant::FAILING && self.is_down.load(Ordering::Relaxed) {
             return UNAVAILABLE;
         }
         let (mut done, mut samples) = (Instant::now(), Vec::new());
         let read = self.reader.read(body, |it| samples.push((it.series, it.time_ms)));
-        if tenant == Tenant::Failing {
+        if tenant == Tenant::FAILING {
             let mut busy_until = self.busy_until.lock().expect("nobody panics with it");
             let work = Duration::from_secs_f64(samples.len() as f64 / self.samples_per_s);
             *busy_until = done.max(*busy_until) + work;
@@ -153,7 +158,7 @@ impl Shared {
     }
 
     fn series(&self, tenant: Tenant) -> MutexGuard<'_, Series> {
-        self.tenants[tenant as usize].lock().expect("nobody panics with it")
+        self.tenants[tenant.0].lock().expect("nobody panics with it")
     }
 }
 
@@ -177,7 +182,7 @@ impl Series {
 
     fn rounds_until(&self, due_ms: i64) -> Rounds {
         let overdue = self.newest_ms.iter().map(|it| whole_rounds(due_ms - self.start_ms.max(*it)));
-        Rounds { missing: self.rounds.missing + overdue.sum::<u64>(), ..self.rounds }
+        Rounds { overdue: overdue.sum(), ..self.rounds }
     }
 }
 
@@ -187,17 +192,28 @@ fn whole_rounds(span_ms: i64) -> u64 {
 
 impl Rounds {
     pub fn is_whole(&self) -> bool {
-        self.missing + self.doubled + self.out_of_order == 0
+        self.missing + self.overdue + self.doubled + self.out_of_order == 0
+    }
+}
+
+impl std::ops::AddAssign for Rounds {
+    fn add_assign(&mut self, other: Rounds) {
+        self.stored += other.stored;
+        self.missing += other.missing;
+        self.overdue += other.overdue;
+        self.doubled += other.doubled;
+        self.out_of_order += other.out_of_order;
+        self.repeated += other.repeated;
     }
 }
 
 impl fmt::Display for Rounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Rounds { stored, missing, doubled, out_of_order, repeated } = self;
+        let Rounds { stored, missing, overdue, doubled, out_of_order, repeated } = self;
         write!(
             f,
-            "{stored} stored, {missing} missing, {doubled} doubled, {out_of_order} out of order, \
-             {repeated} repeated"
+            "{stored} stored, {missing} missing, {overdue} overdue, {doubled} doubled, \
+             {out_of_order} out of order, {repeated} repeated"
         )
     }
 }
@@ -206,21 +222,21 @@ impl fmt::Display for Rounds {
 mod tests {
     use super::*;
 
-    fn judge(times_ms: &[i64], due_ms: i64) -> [u64; 4] {
+    fn judge(times_ms: &[i64], due_ms: i64) -> [u64; 5] {
         let start_ms = 1_000_000;
         let mut series = Series { start_ms, newest_ms: vec![0], ..Series::default() };
         times_ms.iter().for_each(|time_ms| series.add(0, start_ms + time_ms));
         let rounds = series.rounds_until(start_ms + due_ms);
-        [rounds.missing, rounds.doubled, rounds.out_of_order, rounds.repeated]
+        [rounds.missing, rounds.overdue, rounds.doubled, rounds.out_of_order, rounds.repeated]
     }
 
     #[test]
     fn a_change_of_replica_is_whole_and_each_fault_is_counted_as_what_it_is() {
-        assert_eq!(judge(&[14_000, 29_000, 51_500, 59_000], 60_000), [0; 4]);
-        assert_eq!(judge(&[0, 22_501], 0), [1, 0, 0, 0]);
-        assert_eq!(judge(&[0, 60_000], 0), [3, 0, 0, 0]);
-        assert_eq!(judge(&[31_000], 62_000), [2 + 2, 0, 0, 0]);
-        assert_eq!(judge(&[], 45_000), [3, 0, 0, 0]);
-        assert_eq!(judge(&[0, 4_000, 15_000, 15_000, 4_000], 0), [0, 1, 1, 1]);
+        assert_eq!(judge(&[14_000, 29_000, 51_500, 59_000], 60_000), [0; 5]);
+        assert_eq!(judge(&[0, 22_501], 0), [1, 0, 0, 0, 0]);
+        assert_eq!(judge(&[0, 60_000], 0), [3, 0, 0, 0, 0]);
+        assert_eq!(judge(&[31_000], 62_000), [2, 2, 0, 0, 0]);
+        assert_eq!(judge(&[], 45_000), [0, 3, 0, 0, 0]);
+        assert_eq!(judge(&[0, 4_000, 15_000, 15_000, 4_000], 0), [0, 0, 1, 1, 1]);
     }
 }

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use rustls::ClientConfig;
 
-use super::Settings;
 use super::candidate::{Candidate, Site};
 use super::child::{Child, Pipes, Recipe};
 use super::http::Client;
+use super::settings::Settings;
 use crate::fault::{During, Fault};
 use crate::load::Report;
 use crate::tls;

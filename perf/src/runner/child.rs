@@ -95,20 +95,21 @@ impl Child {
         Fault(format!("{} {what}\n{}", self.name, String::from_utf8_lossy(shown)))
     }
 
-    fn end(&mut self) -> Result<(), Fault> {
+    /// Sends SIGTERM, and SIGKILL after `grace`.
+    pub fn end(&mut self, grace: Duration) -> Result<(), Fault> {
         if self.process.try_wait()?.is_some() {
             return Ok(());
         }
         let tree = proc::tree(self.pid())?;
         signal(self.pid(), Signal::TERM);
         let since = Instant::now();
-        while since.elapsed() < GRACE {
+        while since.elapsed() < grace {
             if self.process.try_wait()?.is_some() {
                 return Ok(());
             }
             thread::sleep(POLL);
         }
-        eprintln!("{} did not end on SIGTERM within {} s; killed", self.name, GRACE.as_secs());
+        eprintln!("{} did not end on SIGTERM within {} s; killed", self.name, grace.as_secs());
         for pid in tree {
             signal(pid, Signal::KILL);
         }
@@ -119,7 +120,7 @@ impl Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        if let Err(Fault(why)) = self.end() {
+        if let Err(Fault(why)) = self.end(GRACE) {
             eprintln!("ending {}: {why}", self.name);
         }
     }

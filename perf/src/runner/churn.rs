@@ -5,12 +5,11 @@
 
 use std::fmt::Write;
 
-use super::Settings;
 use super::bench::{Bench, LoadPlan};
 use super::candidate::Candidate;
 use super::proc;
-use super::scenario::Verdict;
-use super::trial::{failures, path};
+use super::settings::Settings;
+use super::trial::{Verdict, failures, path};
 use crate::fault::Fault;
 
 const CONNECTIONS_DEFAULT: u64 = 100_000;

@@ -10,12 +10,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-use super::Settings;
 use super::bench::{Bench, LoadPlan};
 use super::candidate::Candidate;
 use super::proc;
-use super::scenario::Verdict;
-use super::trial::{failures, path};
+use super::settings::Settings;
+use super::trial::{Verdict, failures, path};
 use crate::body::{now_ms, write_request};
 use crate::fault::{During, Fault};
 use crate::load::Report;

@@ -93,8 +93,11 @@ impl Client {
     }
 
     pub fn get(&mut self, path: &str) -> Result<String, Fault> {
-        let answer = self.ask(format!("GET {path} HTTP/1.1\r\nHost: perf\r\n\r\n").as_bytes())?;
-        String::from_utf8(answer.body).during(path)
+        String::from_utf8(self.answer_to_get(path)?.body).during(path)
+    }
+
+    pub fn answer_to_get(&mut self, path: &str) -> Result<Answer, Fault> {
+        self.ask(format!("GET {path} HTTP/1.1\r\nHost: perf\r\n\r\n").as_bytes())
     }
 
     fn ask(&mut self, request: &[u8]) -> Result<Answer, Fault> {

@@ -6,10 +6,10 @@
 
 use std::time::Instant;
 
-use super::Settings;
 use super::bench::{Bench, LoadPlan};
 use super::candidate::Candidate;
 use super::proc;
+use super::settings::Settings;
 use crate::fault::Fault;
 use crate::load::Report;
 
@@ -109,4 +109,13 @@ pub fn failures(report: &Report) -> u64 {
 /// The target for a source of this weight.
 pub fn path(weight: u64) -> String {
     format!("{PATH}?highlander_weight={weight}")
+}
+
+/// The trust in the figures; the worse value wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    /// All answers were right.
+    Clean,
+    /// Some answers were wrong; the table shows where.
+    Failures,
 }

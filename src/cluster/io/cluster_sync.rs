@@ -526,7 +526,7 @@ fn source_status(group: &GroupState, heard: &HeardSource) -> Option<SourceStatus
 }
 
 /// Formats the group for the end of a log line. Empty for the unnamed group.
-fn log_suffix(group: &GroupName) -> String {
+pub(super) fn log_suffix(group: &GroupName) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
     match (&*group.tenant, &*group.group) {
         ([], []) => String::new(),
@@ -693,7 +693,7 @@ mod tests {
     }
 
     #[test]
-    fn the_low_mark_of_another_leader_becomes_the_floor_of_what_is_held_for_it() {
+    fn the_low_mark_of_another_leader_becomes_tracked_since_for_what_is_held_for_it() {
         let (mut member, sync) = alone(ClusterMode::Mirror);
         let group = sync.groups.group(&GroupName::default()).expect("there is room");
         group.on_event(Event::LeadLost(NodeRole::Mirror), Millis(0)).expect("it was nobody's");

@@ -20,6 +20,7 @@ use crate::base::limits::{
 };
 use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
+use crate::cluster::group_status::GroupKey;
 use crate::cluster::io::cluster_sync::ClusterSync;
 use crate::cluster::io::lease_sync::LeaseSync;
 use crate::cluster::member::{ClusterMember, DatagramError, MemberEffect, MemberSettings};
@@ -124,7 +125,11 @@ impl GossipThread {
                 next_look = now.after(GOSSIP_SLEEP_MAX);
                 update_peers(&mut member, &peers);
                 while let Some(group) = handle.next_lead_transfer() {
+                    member.spreading_mut().decline(GroupKey::of(&group));
                     sync.transfers.request(group, now);
+                }
+                if handle.is_drained() {
+                    member.spreading_mut().drain();
                 }
                 if leave_requested {
                     sync.transfers.leave(now);
@@ -152,8 +157,10 @@ impl GossipThread {
             handle.publish(member.is_ready(now), member.others().iter().map(|node| node.address));
             if now >= next_release {
                 next_release = now.after(LOW_MARKS_ANNOUNCED_EVERY);
+                look_up_silent_peers(&member, &peers);
                 sync.release_delivered_samples(&member);
                 sync.watch_mirrors(&mut member, now);
+                sync.spread(&mut member, handle.is_delivering(), now);
                 self.admin.into_iter().for_each(|admin| member.announce_admin(admin));
                 handle.set_addresses(member.addresses().collect());
             }
@@ -247,6 +254,19 @@ fn update_peers(member: &mut ClusterMember, peers: &[ResolvedAddresses]) {
         known.iter().flat_map(|addresses| addresses.iter().copied()).collect();
     member.set_peers(&all);
     member.set_unresolved_peers(known.iter().filter(|addresses| addresses.is_empty()).count());
+}
+
+/// Has the names looked up again behind which no member lives. A new pod has a new address.
+fn look_up_silent_peers(member: &ClusterMember, peers: &[ResolvedAddresses]) {
+    let (me, others) = (member.me().address, member.others());
+    for peer in peers {
+        let addresses = peer.now();
+        // A name for all nodes may have only this one's address so far.
+        let is_own = addresses.contains(&me) && !others.is_empty();
+        if !is_own && !others.iter().any(|it| addresses.contains(&it.address)) {
+            peer.on_unreachable();
+        }
+    }
 }
 
 impl GossipSocket {

@@ -1,4 +1,4 @@
-//! Moves groups to other nodes, at a planned shutdown or on an operator's request.
+//! Moves groups to other nodes, at a planned shutdown, on an operator's request, or to spread them.
 //!
 //! 1. The group is paused: its requests wait, and nothing more is sent.
 //! 2. Its home core [transfers](crate::ledger::io::driver::transfer) the ledger to the next node.
@@ -44,6 +44,8 @@ struct PendingTransfer {
     began: Millis,
     /// The nodes that have already been tried as the next leader.
     tried: Vec<Node>,
+    /// The only node to try. `None`: any.
+    only: Option<Node>,
     stage: TransferStage,
     /// Why the last attempt failed.
     failure: Option<String>,
@@ -64,13 +66,21 @@ enum TransferStage {
 impl LeadTransfers {
     /// Starts moving a group to another node.
     pub fn request(&mut self, group: GroupName, now: Millis) {
-        let new = PendingTransfer {
-            began: now,
-            tried: Vec::new(),
-            stage: TransferStage::Waiting,
-            failure: None,
-        };
+        self.moves.entry(group).or_insert(PendingTransfer::new(now)).only = None;
+    }
+
+    /// Starts moving a group to this node, or to none.
+    pub fn request_to(&mut self, group: GroupName, to: Node, now: Millis) {
+        let new = PendingTransfer { only: Some(to), ..PendingTransfer::new(now) };
         self.moves.entry(group).or_insert(new);
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.moves.is_empty()
+    }
+
+    pub fn is_leaving(&self) -> bool {
+        self.leaving.is_some()
     }
 
     /// Starts moving all groups away, because this node is shutting down.
@@ -123,6 +133,11 @@ impl LeadTransfers {
 }
 
 impl PendingTransfer {
+    fn new(began: Millis) -> PendingTransfer {
+        let stage = TransferStage::Waiting;
+        PendingTransfer { began, tried: Vec::new(), only: None, stage, failure: None }
+    }
+
     /// Advances the transfer by one stage, or moves on to the next node after a failure.
     fn step(
         &mut self,
@@ -168,6 +183,7 @@ impl PendingTransfer {
     ) {
         let mut nodes = member.leadership().candidates(GroupKey::of(name));
         nodes.retain(|node| *node != member.me() && !self.tried.contains(node));
+        nodes.retain(|node| self.only.is_none_or(|it| it == *node));
         let Some(first) = nodes.first().copied() else { return self.give_up(name, ledgers) };
         match (nodes.iter().find_map(|node| Some((*node, member.peer(*node)?))), group) {
             (Some((node, to)), Some(group)) => {

@@ -7,3 +7,4 @@ pub mod gossip;
 pub mod lead_transfers;
 pub mod lease_sync;
 pub mod mirror_watch;
+mod spread;

@@ -3,8 +3,8 @@
 //! Each sender has a WAL or an on-disk queue that is designed for a backlog, so the ledger does not
 //! keep one. A series holds about one `--hold-window` of samples.
 //!
-//! A standby that is further ahead is refused. The promoted source is not: the
-//! [wait ends](crate::ledger::waits) instead, and the source is
+//! A standby that is further ahead is refused, as is one whose backlog piles up in a large group. The
+//! promoted source is not: the [wait ends](crate::ledger::rule::waits) instead, and the source is
 //! [paced](crate::ledger::state::pacing). [`GroupLedger::hindrance`] has the exceptions.
 //!
 //! Nothing here asks the rule, and no refusal moves a deadline. So a refusal can't prolong the wait
@@ -13,8 +13,9 @@
 use super::{Admission, GroupLedger, Push, Room, time_of};
 use crate::base::limits::{SENDER_LAG_MAX, SENDER_RETRIES_WITHIN};
 use crate::base::time::Millis;
-use crate::ledger::reports::flow::Hindrance;
 use crate::ledger::rule::LedgerRole;
+use crate::ledger::state::flow::Hindrance;
+use crate::ledger::state::held::{HeldRequest, State};
 use crate::ledger::state::link::Link;
 use crate::ledger::state::sources::Slot;
 use crate::ledger::state::table::EntryPredictor;
@@ -23,6 +24,10 @@ use crate::wire::remote_write::samples::Sample;
 /// How many of a request's series are checked to estimate the timestamp that its sender has
 /// reached. The estimate is their median.
 const POSITION_PROBES: usize = 15;
+
+/// With more held than this (130 000 samples), a standby's backlog is taken a round at a time. Holding
+/// several rounds of each series doubles the CPU time of a catch-up, and fills the memory.
+const PILED_BYTES_MAX: usize = 4 << 20;
 
 /// The obstacles that the new samples of a request would meet in their series.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,6 +48,15 @@ pub(super) struct Obstacles {
     has_free_sample: bool,
 }
 
+/// The series of a request in which obstacles are looked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Checked {
+    /// Those in which the request is a window ahead.
+    Ahead,
+    /// All that hold a sample.
+    Held,
+}
+
 impl GroupLedger {
     /// Returns the refusal of a request, or the obstacles that it is accepted in spite of.
     pub(super) fn admit(
@@ -54,15 +68,25 @@ impl GroupLedger {
     ) -> Result<Obstacles, Admission> {
         let oldest = self.held.oldest_position();
         let may_be_ahead = oldest.saturating_add(self.waits().window_ms()) < position;
-        if !may_be_ahead && self.room < Room::Short {
+        let may_pile_up = self.held.bytes() > PILED_BYTES_MAX
+            && self.role == LedgerRole::Leads
+            && !self.sources.is_promoted(source)
+            && self.sources[source].backlog.is_backlog(position)
+            && !self.is_failing();
+        let checked =
+            if may_pile_up || self.room >= Room::Short { Checked::Held } else { Checked::Ahead };
+        if !may_be_ahead && checked == Checked::Ahead {
             self.sources[source].flow.on_admitted(now);
             return Ok(Obstacles::default());
         }
-        let met = self.obstacles(source, samples, position, now);
+        let met = self.obstacles(source, samples, (position, checked), now);
         if !self.is_leading_source(source) {
-            return self
-                .standby_refusal(source, met, (position, may_be_ahead), now)
-                .map_or(Ok(met), Err);
+            let half = samples.len() / 2;
+            let piles_up = may_pile_up
+                && met.own_samples > half
+                && !self.is_needed(source, position, met.overtaken_samples > half, now);
+            let refusal = self.standby_refusal(source, met, (position, may_be_ahead), now);
+            return refusal.or(piles_up.then_some(Admission::Behind)).map_or(Ok(met), Err);
         }
         let Some(hindrance) = self.hindrance(source, met, now) else {
             self.sources[source].flow.on_admitted(now);
@@ -135,6 +159,15 @@ impl GroupLedger {
     /// Returns whether a standby's request would occupy memory for longer than the endpoints take
     /// to respond.
     fn would_hold(&self, source: Slot, position: i64, met: Obstacles, now: Millis) -> bool {
+        !self.is_needed(source, position, met.overtaken_samples > met.own_samples, now)
+            && (met.own_samples > 0
+                || !self.is_furthest_behind(source, position)
+                || self.outage.is_ongoing()
+                || self.room == Room::Full && met.has_unknown_series)
+    }
+
+    /// Returns whether held samples may wait for a standby's request, and not for the endpoints.
+    fn is_needed(&self, source: Slot, position: i64, is_overtaken: bool, now: Millis) -> bool {
         let is_sending = self.refused > 0
             || self.held.has_ready()
             || self.sources.has_replays_in_seat_of(source);
@@ -143,12 +176,7 @@ impl GroupLedger {
             self.waits().absence_ends(it, now).is_some()
                 && it.absence.is_some_and(|it| position <= it.last_round())
         });
-        let is_needed = (fills_absence || met.overtaken_samples > met.own_samples) && !is_sending;
-        !is_needed
-            && (met.own_samples > 0
-                || !self.is_furthest_behind(source, position)
-                || self.outage.is_ongoing()
-                || self.room == Room::Full && met.has_unknown_series)
+        (fills_absence || is_overtaken) && !is_sending
     }
 
     /// Looks up a request's series, and collects the reasons for which its samples would have to
@@ -157,7 +185,7 @@ impl GroupLedger {
         &mut self,
         source: Slot,
         samples: &[Sample],
-        position: i64,
+        (position, checked): (i64, Checked),
         now: Millis,
     ) -> Obstacles {
         let (mut met, mut trail) = (Obstacles::default(), EntryPredictor::default());
@@ -166,10 +194,7 @@ impl GroupLedger {
             if self.role == LedgerRole::Follows { SENDER_RETRIES_WITHIN.0 as i64 } else { 0 };
         self.held.add_work_done(samples.len());
         for sample in samples {
-            let found = self.table.guess(&mut trail, sample.series);
-            let look_up =
-                || self.table.find(sample.series).inspect(|it| trail.on_found(it.0 as usize));
-            let Some(index) = found.or_else(look_up) else {
+            let Some(index) = self.table.find_next(&mut trail, sample.series) else {
                 (met.has_unknown_series, met.has_free_sample) = (true, true);
                 continue;
             };
@@ -186,7 +211,7 @@ impl GroupLedger {
             };
             let lead_max = self.waits().lead_ms_max(series).saturating_add(late);
             let is_ahead = oldest.saturating_add(lead_max) < time.min(position);
-            if !is_ahead && self.room < Room::Short {
+            if !is_ahead && checked == Checked::Ahead {
                 continue;
             }
             let refused = self.first_failing(index).map(|it| &self.held[it.request]);
@@ -194,7 +219,11 @@ impl GroupLedger {
             if refused.is_some_and(|it| it.source == source && it.is_senders_business()) {
                 continue;
             }
-            let is_own = |it: Link| self.held[it.request].source == source;
+            // Samples that nobody has acknowledged are no reason to refuse their source's next one.
+            let is_own = |it: Link| {
+                let HeldRequest { source: of, custody, .. } = self.held[it.request];
+                of == source && (custody.is_counted_on() || self.held[it].state == State::Waiting)
+            };
             let has_own = sent >= Some(oldest) && self.held.chain(series.held).any(is_own);
             met.is_window_ahead |= is_ahead;
             let is_in_gap = has_own

@@ -5,7 +5,7 @@ use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::rule::{LedgerRole, Next, Rule};
 use crate::ledger::state::gaps::GapKind;
-use crate::ledger::state::held::{Custody, HeldRequest, HeldSample, RetryCause, State};
+use crate::ledger::state::held::{Custody, HeldRequest, HeldSample, RetryCause, State, Turn};
 use crate::ledger::state::intervals::Interval;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::series::Stored;
@@ -155,7 +155,9 @@ impl GroupLedger {
                 && self.waits().is_last_call(request, &self.sources[request.source], now)
         });
         if let Some(link) = overtaker.filter(|_| !is_last_call) {
-            self.held[link].is_overtaking |= link != first;
+            if link != first {
+                self.held[link].turn = Turn::Overtaking;
+            }
             return Next::Goes(link, self.rule(index, stored).packed_interval(link));
         }
         if let Some(link) = self.first_refused(index, first) {
@@ -210,7 +212,7 @@ impl GroupLedger {
                 (Next::Goes(link, interval), Some((request, places)))
                     if link.request == *request =>
                 {
-                    overtakes |= self.held[link].is_overtaking;
+                    overtakes |= self.held[link].turn == Turn::Overtaking;
                     if self.held[link].state.is_refused() {
                         self.refused -= 1;
                         self.table[index].flight.remove_refused();
@@ -219,15 +221,17 @@ impl GroupLedger {
                     }
                     let interval = self.table[index].estimator.if_confirmed(interval);
                     let sample = &mut self.held[link];
-                    (sample.state, sample.interval, sample.is_overtaking) =
-                        (State::InFlight, interval, overtakes);
+                    (sample.state, sample.interval) = (State::InFlight, interval);
+                    sample.turn = if overtakes { Turn::Overtaking } else { Turn::InOrder };
                     places.push(link.place);
                     (first, stored) = (self.held[link].next, stored.with(self.held.stamp(link)));
                     self.probe.take_if(|it| *it == index);
                     goes = true;
                 }
                 (Next::Goes(link, _), _) => {
-                    self.held[link].is_overtaking = false;
+                    if self.held[link].turn == Turn::Overtaking {
+                        self.held[link].turn = Turn::InOrder;
+                    }
                     break self.held.set_ready(link.request);
                 }
                 // The rule skips this sample on the assumption that the batch will be stored. The
@@ -280,10 +284,13 @@ impl GroupLedger {
         };
         let is_probe_due = match answer {
             Answer::Failed { retry_after } | Answer::Throttled { retry_after, .. } if !is_final => {
-                self.on_failed(request, (retry_after, taken_at), now)
+                self.on_failed((request, places.len()), (retry_after, taken_at), now)
             }
             _ => {
-                self.outage.on_taken(now);
+                match answer {
+                    Answer::Denied => self.outage.end(),
+                    _ => self.outage.on_taken(now),
+                }
                 (self.sources[source].is_denied, self.probe) = (answer == Answer::Denied, None);
                 false
             }
@@ -295,7 +302,8 @@ impl GroupLedger {
         self.held.resume_deferred(request, &places);
         let fast_path = self
             .fast_path(request)
-            .filter(|fast_path| answer == Answer::Stored && fast_path.source == fast_path.promoted);
+            .filter(|fast_path| answer == Answer::Stored && fast_path.source == fast_path.promoted)
+            .filter(|_| !self.sources.stands_in(source));
         let (mut links, mut stored_on_fast_path, minute) = (Vec::new(), 0, minute_of(now));
         for link in places.into_iter().map(|place| Link { request, place }) {
             let HeldSample { state, time, .. } = self.held[link];
@@ -316,14 +324,14 @@ impl GroupLedger {
             links.sort_by_key(|link| self.held[*link].time);
         }
         for link in links.iter().copied() {
-            let is_overtaking = std::mem::take(&mut self.held[link].is_overtaking);
+            let turn = std::mem::replace(&mut self.held[link].turn, Turn::InOrder);
             match answer {
                 Answer::Denied => self.on_denied(link),
                 _ if is_final => self.on_decided(link, answer, now),
                 // A storage that throttles keeps part of the request, so earlier samples are too late.
                 Answer::Throttled { .. } => self.on_refused(link, RetryCause::Throttled),
-                _ if is_overtaking => {
-                    self.held[link].state = State::Waiting;
+                _ if turn == Turn::Overtaking => {
+                    (self.held[link].state, self.held[link].turn) = (State::Waiting, Turn::Tried);
                     self.outage.begin(now);
                 }
                 _ => self.on_refused(link, RetryCause::Failed),
@@ -332,7 +340,9 @@ impl GroupLedger {
         let series: Vec<_> = links.into_iter().map(|link| self.held[link].series).collect();
         series.iter().for_each(|index| self.table[*index].flight.on_answered());
         if is_probe_due {
-            self.choose_probe(if self.is_promoted_own(request) { &[] } else { &series });
+            // Without a live source in a seat, each of its sources counts as promoted.
+            let is_own = self.is_promoted_own(request) && self.sources[source].is_live;
+            self.choose_probe(if is_own { &[] } else { &series });
         }
         if !is_final {
             self.give_up_if_hopeless(request, now);
@@ -359,7 +369,7 @@ impl GroupLedger {
             Answer::Stored | Answer::Rejected | Answer::Denied => {
                 // The source will not send the samples that are still held again.
                 request.custody =
-                    if answer == Answer::Denied { Custody::Unknown } else { Custody::Ledger };
+                    if answer == Answer::Denied { Custody::Nobody } else { Custody::Ledger };
                 source.backlog.advanced_at = self.outage.clock(now);
                 if answer != Answer::Denied {
                     source.retries.on_decided(fingerprint);
@@ -405,6 +415,9 @@ impl GroupLedger {
         let may_border_gap =
             |it: &Interval| self.rule(index, series.stored()).may_border_gap(link, *it);
         if let Some(interval) = series.estimator.interval_or(interval).filter(may_border_gap) {
+            // With an interval that is too long, a late sample would close the rounds beside it too.
+            let interval =
+                if series.stored().is_past(sample) { self.safe_interval(link) } else { interval };
             self.close_round(index, (time, GapKind::Missed), interval, now);
         } else if !(sample.is_marker() || is_own && self.sources.is_promoted(sample.source())) {
             self.close_round(index, (time, GapKind::Intentional), self.safe_interval(link), now);
@@ -412,10 +425,19 @@ impl GroupLedger {
         self.table[index].on_stored(sample);
         self.newest_stored = self.newest_stored.max(Some(UnixMillis(time.min(self.present))));
         let is_filled = !self.sources.is_promoted(sample.source());
+        let HeldSample { scope, kind, .. } = self.held[link];
+        if answer == Answer::Stored && (is_filled || self.sources.stands_in(sample.source())) {
+            self.targets.count_filled_scrape(scope, index, (time, kind));
+        }
         if is_filled && answer == Answer::Stored {
             let promoted = self.sources[sample.source()].replicas[0];
-            let HeldSample { scope, kind, .. } = self.held[link];
-            self.targets.on_filled(scope, (index, kind, time), promoted);
+            // Neither a restart nor a counter that stays with the former source shows an unsteady target.
+            if !sample.is_marker()
+                && !self.counters.is_per_replica(index)
+                && Some(time) > self.sources[promoted].scrapes_since
+            {
+                self.targets.on_filled(scope, time, promoted);
+            }
             if self.waits().absence_ends(&self.sources[promoted], now).is_some() {
                 let clock = self.outage.clock(now);
                 self.sources[promoted].absence.iter_mut().for_each(|it| it.on_filled(time, clock));

@@ -3,7 +3,8 @@
 //! | the samples are | and are |
 //! |---|---|
 //! | not acknowledged: their sender got that response | left to the sender. They keep their rounds until it retries, and are forgotten when it moves on or is lost |
-//! | inherited as sent, or the held rest of a request that got a 429 or a 401 | retried through an outage. Once the endpoints take others, they count as not acknowledged |
+//! | inherited as sent | retried through an outage. Once the endpoints take others, they count as not acknowledged |
+//! | the held rest of a request that its sender has dropped after a 429 or a 401 | retried until they have failed for a minute while the endpoints took others. The promoted source's are overtaken like a standby's, and then sent apart |
 //! | a standby's | retried. Once the endpoints have taken other requests meanwhile, the promoted source's samples overtake them. If those are stored, the standby's are given up |
 //! | the promoted source's, acknowledged | retried for good, as it would retry them itself. They block their own series, until an operator skips them |
 //!
@@ -11,8 +12,9 @@
 //! then gives it up. It still covers its rounds: the storage may have it, and has asked for less.
 //!
 //! Each request has its own pause. A pause of the group would delay requests that the endpoints take.
+//! Only while they take none do the retries [take turns](crate::ledger::state::outage).
 
-use super::{Answer, GroupLedger, LimitKind};
+use super::{Answer, GroupLedger, LimitKind, Room};
 use crate::base::time::Millis;
 use crate::ledger::rule::LedgerRole;
 use crate::ledger::state::held::{Custody, HeldRequest, RetryCause, SHORT_CHAIN_MAX, State};
@@ -30,11 +32,11 @@ enum GivenUp {
 }
 
 impl GroupLedger {
-    /// Records that a batch of this request has failed. `taken_at` is the last success before the
-    /// batch was sent. Returns whether it is time for a probe.
+    /// Records that a batch with so many samples of this request has failed. `taken_at` is the last
+    /// success before the batch was sent. Returns whether it is time for a probe.
     pub(super) fn on_failed(
         &mut self,
-        index: RequestIndex,
+        (index, samples): (RequestIndex, usize),
         (retry_after, taken_at): (Option<Millis>, Option<Millis>),
         now: Millis,
     ) -> bool {
@@ -47,6 +49,9 @@ impl GroupLedger {
         }
         let taken_at = taken_at.filter(|_| !self.outage.is_ongoing());
         self.held[index].retry.on_failed(retry_after, taken_at, self.outage.is_ongoing(), now);
+        if !self.held[index].is_senders_business() {
+            self.held[index].retry.turn = self.outage.take_turn(samples, now);
+        }
         self.outage.on_failed(now)
     }
 
@@ -85,10 +90,14 @@ impl GroupLedger {
         let due = if is_left { Millis(u64::MAX) } else { request.retry.due };
         let promoted = self.promoted_in_chain(sample.series, self.table[sample.series].held);
         let holds_up = promoted.is_some_and(|(promoted, newest)| {
-            promoted != request.source || newest > sample.time && !is_left
+            // With memory short, its later samples are refused instead of held.
+            let has_later = newest > sample.time || self.room >= Room::Short;
+            promoted != request.source || has_later && !is_left
         });
         // A long Retry-After, or a standby's long backoff, must not hold up the promoted source.
-        if holds_up { due.min(request.retry.failed_at.after(FAILING_TOLERATED)) } else { due }
+        let due =
+            if holds_up { due.min(request.retry.failed_at.after(FAILING_TOLERATED)) } else { due };
+        if self.outage.is_ongoing() { due.max(request.retry.turn) } else { due }
     }
 
     /// Returns whether the sender of an unacknowledged sample has sent a newer one of its series in
@@ -141,7 +150,7 @@ impl GroupLedger {
         self.wake_series(series, now);
         // The rest of a dropped request was not part of what got the 429.
         if self.held[request].samples.iter().all(|it| it.state != State::InFlight) {
-            self.held[request].custody = Custody::Unknown;
+            self.held[request].custody = Custody::Nobody;
         }
         self.held.unpin(request);
     }
@@ -159,7 +168,7 @@ impl GroupLedger {
     pub(super) fn on_overtaken(&mut self, link: Link) {
         let request = &self.held[link.request];
         match request.custody {
-            Custody::Sender | Custody::Unknown => self.end(link, |_| {}),
+            Custody::Sender | Custody::Unknown | Custody::Nobody => self.end(link, |_| {}),
             Custody::Ledger => {
                 self.give_up_all(self.held[link].series, request.source, GivenUp::Refused)
             }

@@ -10,7 +10,8 @@
 
 use super::{CLOCK_AHEAD_TOLERANCE_MS, GroupLedger, own_interval};
 use crate::base::time::Millis;
-use crate::ledger::rule::{FastPath, LedgerRole, Next};
+use crate::ledger::rule::fast_path::FastPath;
+use crate::ledger::rule::{LedgerRole, Next};
 use crate::ledger::state::held::{HeldSample, State};
 use crate::ledger::state::intervals::{IntervalEstimator, PackedInterval, Timing};
 use crate::ledger::state::link::{Link, RequestIndex};

@@ -11,6 +11,7 @@ use crate::ledger::rule::LedgerRole;
 use crate::ledger::state::held::{Custody, RequestId, RetryCause, State};
 use crate::ledger::state::link::Link;
 use crate::ledger::state::series::Stamp;
+use crate::ledger::state::table::EntryPredictor;
 use crate::wire::remote_write::samples::Sample;
 
 impl GroupLedger {
@@ -71,8 +72,9 @@ impl GroupLedger {
     /// Records samples for which another process got a final response.
     pub fn on_stored_elsewhere(&mut self, source: SourceId, samples: &[Sample], now: Millis) {
         let Some(source) = self.sources.slot_of(source) else { return };
+        let mut trail = EntryPredictor::default();
         for sample in samples {
-            let Some(index) = self.table.find(sample.series) else { continue };
+            let Some(index) = self.table.find_next(&mut trail, sample.series) else { continue };
             let (series, time) = (&mut self.table[index], time_of(sample));
             series.on_stored_elsewhere(Stamp::new(time, source, sample.kind));
             self.newest_stored = self.newest_stored.max(Some(UnixMillis(time.min(self.present))));

@@ -13,7 +13,7 @@ use crate::election::source::SourceId;
 use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::ledger::state::absence::Absence;
 use crate::ledger::state::gaps::GapKind;
-use crate::ledger::state::held::{Custody, HeldRequest, HeldSample, RequestId, State};
+use crate::ledger::state::held::{Custody, HeldRequest, HeldSample, RequestId, State, Turn};
 use crate::ledger::state::intervals::{Interval, PackedInterval, Timing};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::overlap::OverlapCount;
@@ -115,7 +115,9 @@ impl GroupLedger {
             known.backlog.is_backlog(position).then(|| last_of_open_series(samples)).flatten();
         let tail = last.and_then(|it| Some((table.find(it.series)?, time_of(it))));
         let is_followed = |(series, time): Tail| {
-            table[series].newest_of(source).is_some_and(|it| it.time() > time)
+            // The table may have been freed since.
+            let newest = table.entry(series.0 as usize).and_then(|it| it.newest_of(source));
+            newest.is_some_and(|it| it.time() > time)
         };
         known.on_push(oldest, tail, is_followed, now);
         // The watermark is that of the slowest shard, a few seconds ago.
@@ -317,7 +319,6 @@ impl GroupLedger {
                 (self.held[link].scope, stamp.time() <= self.present + CLOCK_AHEAD_TOLERANCE_MS);
             let before = (may_be_fast && is_present && role != Role::Up)
                 .then(|| self.record_on_fast_path(link, may_span_gap, &mut cache));
-            let mut is_older = false;
             if let Some(before) = before.flatten() {
                 if !self.link_on_fast_path(link, before, fast_path, has_repeats) {
                     unusual.push(series);
@@ -335,7 +336,7 @@ impl GroupLedger {
                 {
                     self.check_absence(link, role, now);
                 }
-                is_older = self.link_sample(link, timing, (is_retry, via), now);
+                let is_older = self.link_sample(link, timing, (is_retry, via), now);
                 if is_older && !is_retry && self.held[link].state == State::Waiting {
                     self.forget_future(link, true);
                 }
@@ -351,8 +352,7 @@ impl GroupLedger {
                 cache.ups += 1;
             }
             if link.place & (overlap_count_every - 1) == 0 {
-                let twice = (is_older && !is_retry, self.targets.is_alternating(scope));
-                self.count_overlap(series, stamp, (twice, overlap_count_every), now);
+                self.count_overlap(series, stamp, overlap_count_every, now);
             }
         }
         if let Some(push) = push {
@@ -431,7 +431,7 @@ impl GroupLedger {
             is_backfill: false,
             follows_value: true,
             is_passed_over: false,
-            is_overtaking: false,
+            turn: Turn::InOrder,
         }
     }
 
@@ -501,13 +501,7 @@ impl GroupLedger {
         let own = last.and_then(|last| own_interval(&self.sources, [last, stamp]));
         let own = old_interval.map(PackedInterval::of).or(own);
         let interval = own.map_or(interval, |it| it.min(interval));
-        // An unconfirmed interval that equals the target's will not turn out shorter.
-        let is_known = || self.targets.has_interval(self.held[link].scope, interval);
-        self.held[link].interval = if !series.estimator.is_confirmed() && is_known() {
-            interval
-        } else {
-            series.estimator.if_confirmed(interval)
-        };
+        self.held[link].interval = series.estimator.if_confirmed(interval);
         self.held[link].is_backfill =
             is_older && !is_retry && self.has_round_to_itself(index, stamp);
         let series = &mut self.table[index];
@@ -534,7 +528,7 @@ impl GroupLedger {
                 let HeldRequest { retry, custody, .. } = self.held[twin.request];
                 let request = &mut self.held[link.request];
                 if retry.has_failed() {
-                    request.retry = Retry { due: Millis(0), ..retry };
+                    request.retry = Retry { due: Millis(0), turn: Millis(0), ..retry };
                 }
                 // Another process has sent samples that it had acknowledged.
                 if custody == Custody::Ledger {
@@ -571,19 +565,13 @@ impl GroupLedger {
             };
             if let Some(index) = self.table.find(sample.series).filter(has_sender) {
                 let stamp = Stamp::new(time_of(sample), source, sample.kind);
-                self.count_overlap(index, stamp, ((false, false), every), now);
+                self.count_overlap(index, stamp, every, now);
             }
         }
     }
 
     /// Counts a sample in the measurement of how many series its source shares with other sources.
-    fn count_overlap(
-        &mut self,
-        index: SeriesIndex,
-        sample: Stamp,
-        ((is_older, up_alternates), weight): ((bool, bool), u32),
-        now: Millis,
-    ) {
+    fn count_overlap(&mut self, index: SeriesIndex, sample: Stamp, weight: u32, now: Millis) {
         let (series, own) = (&self.table[index], sample.source());
         let Some(interval) = series.estimator.interval().unpack().filter(|_| !sample.is_marker())
         else {
@@ -605,12 +593,6 @@ impl GroupLedger {
             series.newest().filter(sends).map(Stamp::source),
             weight.into(),
         );
-        let is_alone = series.newest().nth(1).is_none();
-        if is_alone && (up_alternates || series.estimator.is_alternating())
-            || is_older && !series.is_mixed()
-        {
-            overlap.on_sent_twice(weight.into());
-        }
         self.sources[own].overlap = Some(overlap);
     }
 }

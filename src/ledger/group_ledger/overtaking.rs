@@ -5,9 +5,9 @@
 
 use super::{GroupLedger, Room};
 use crate::base::time::Millis;
-use crate::ledger::reports::flow::Hindrance;
 use crate::ledger::rule::{LedgerRole, Next};
-use crate::ledger::state::held::{Custody, HeldRequest, HeldSample, State};
+use crate::ledger::state::flow::Hindrance;
+use crate::ledger::state::held::{HeldRequest, HeldSample, State, Turn};
 use crate::ledger::state::intervals::{Interval, PackedInterval};
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::outage::FAILING_TOLERATED;
@@ -45,7 +45,7 @@ impl GroupLedger {
     /// Returns whether a promoted source counts on the retries of this request.
     pub(super) fn is_promoted_own(&self, request: RequestIndex) -> bool {
         let HeldRequest { source, custody, .. } = self.held[request];
-        self.sources.is_promoted(source) && custody != Custody::Unknown
+        self.sources.is_promoted(source) && custody.is_counted_on()
     }
 
     /// Returns the promoted source's next sample, if it goes now, whatever is held before it from
@@ -77,12 +77,11 @@ impl GroupLedger {
     pub(super) fn is_due(&self, link: Link, stored: Stored) -> bool {
         let (sample, index) = (self.held.stamp(link), self.held[link].series);
         let is_needless = || match stored.newest {
-            None => sample.is_marker() && !self.held[link].follows_value,
+            None => false,
             Some(_) if stored.is_past(sample) => true,
-            // The storage may have a later value, of a request that failed and was forgotten.
+            // A second marker does no harm, and a standby's value may yet be stored between the two.
             Some(newest) if sample.is_marker() && newest.is_marker() => {
-                !self.held[link].follows_value
-                    || sample.time() - newest.time() <= self.safe_interval(link).gap
+                sample.time() - newest.time() <= self.safe_interval(link).half()
             }
             Some(newest) if newest.source() == sample.source() => false,
             Some(_) => stored.value_time >= Some(sample.time() - self.safe_interval(link).half()),
@@ -93,15 +92,22 @@ impl GroupLedger {
             && !is_needless()
     }
 
-    /// Returns an interval that is not too long. A young series' first distance may span a gap, and
-    /// the promoted source's samples would then look like second ones in a round.
+    /// Returns an interval that is not too long. A series' distances may span gaps, or date from
+    /// before a reload. The promoted source's samples would then look like second ones in a round.
     pub(super) fn safe_interval(&self, link: Link) -> Interval {
-        let HeldSample { series, scope, .. } = self.held[link];
+        let HeldSample { series, scope, kind, .. } = self.held[link];
         let entry = &self.table[series];
         let estimate = self.rule(series, entry.stored()).packed_interval(link);
-        let is_certain = !self.targets.may_interval_be_too_long(scope, entry.estimator);
-        let safe =
-            if is_certain { estimate } else { estimate.min(PackedInterval::of(SHORT_INTERVAL_MS)) };
+        let safe = estimate.min(match kind {
+            _ if self.targets.may_interval_be_too_long(scope, entry.estimator) => {
+                PackedInterval::of(SHORT_INTERVAL_MS)
+            }
+            // A marker of a failed scrape would not be overruled by a slow series' next value.
+            Kind::StaleMarker => estimate,
+            // A kubelet's paths share a target, each with an interval of its own.
+            _ if self.targets.ups(scope).any(|it| it.estimator.interval() == estimate) => estimate,
+            Kind::Value | Kind::Down => self.targets.interval(scope),
+        });
         safe.unpack().expect("a certain interval is known")
     }
 
@@ -140,8 +146,10 @@ impl GroupLedger {
         match self.held[link].kind {
             // A series that comes and goes may have a shorter interval than its values show.
             Kind::StaleMarker => {
-                let step = own_value.filter(|_| is_own).map(|it| sample.time() - it.time());
-                distance <= step.map_or(interval.gap, |it| interval.gap.min(it + it / 2))
+                let last = own_value.filter(|_| is_own).map(|it| sample.time() - it.time());
+                let even = last.map_or(interval.gap, |it| interval.gap.min(it + it / 2));
+                distance
+                    <= self.rule(self.held[link].series, stored).uneven_reach(link).unwrap_or(even)
             }
             _ if next.is_marker() => false,
             Kind::Down if is_own => own_value.is_none() && leaves_no_hole,
@@ -158,15 +166,16 @@ impl GroupLedger {
             return None;
         } else if self.room >= Room::Short || lead > self.waits().lead_ms_max(series) {
             return Some(now);
-        } else if self.targets.is_interval_certain(self.held[first].scope, series.estimator)
-            && self.rule(index, series.stored()).packed_interval(first)
-                == series.estimator.interval()
-        {
-            return None;
         }
         let own = self.held.chain(first).find(|it| self.held[it.request].source == slot)?;
-        let HeldSample { kind, follows_value, .. } = self.held[own];
-        (kind == Kind::Value && follows_value)
+        let HeldSample { kind, follows_value, scope, turn, .. } = self.held[own];
+        if turn == Turn::Tried && !self.outage.is_ongoing() {
+            return Some(now);
+        }
+        let is_certain = self.targets.is_interval_certain(scope, series.estimator)
+            && self.rule(index, series.stored()).packed_interval(first)
+                == series.estimator.interval();
+        (kind == Kind::Value && follows_value && !is_certain)
             .then(|| self.waits().doubtful_deadline(&self.held[own.request]))
     }
 
@@ -223,8 +232,11 @@ impl GroupLedger {
         let is_stopped = self.outage.is_ongoing();
         let (were_filling, was_stopped) =
             std::mem::replace(&mut self.at_last_tick, (filling, is_stopped));
+        let has_resumed = was_stopped && !is_stopped;
         if filling < were_filling {
             self.held.set_ready_where(|_| true);
+        } else if has_resumed {
+            self.held.set_ready_where(|it| it.retry.turn > now);
         }
         let own =
             self.held.iter().filter(|(_, it)| it.has_waited && self.is_leading_source(it.source));
@@ -250,10 +262,12 @@ impl GroupLedger {
             {
                 held_up.push(request.source);
             }
-            if is_overdue && (!request.is_overdue || was_stopped && !is_stopped) {
+            if is_overdue && (!request.is_overdue || has_resumed) {
                 for (awaited, _) in request.awaited.clone() {
                     self.leave_behind(awaited);
                 }
+                self.held.set_ready(index);
+            } else if has_resumed && request.retry.has_failed() {
                 self.held.set_ready(index);
             }
             self.held[index].is_overdue = is_overdue;

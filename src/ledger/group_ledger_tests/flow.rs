@@ -309,3 +309,57 @@ fn a_sample_that_the_last_leader_may_have_acknowledged_is_left_if_the_storage_ta
     run_refusing(&mut scene, (A, 48), 84);
     assert!(scene.counts(A).stored == 4 && scene.ledger.holds_nothing());
 }
+
+/// Returns the samples of one request of a large group.
+fn thousand(request: u128, second: i64) -> Vec<Sample> {
+    // The table takes a series' ID for a hash.
+    let id = |it: u128| it.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
+    (1..=1000).map(|it| sample(id(request * 1000 + it), second)).collect()
+}
+
+#[test]
+fn in_an_outage_the_retries_take_turns_and_the_first_success_ends_that() {
+    const REQUESTS: u128 = 200;
+    let mut scene = Scene::empty();
+    for request in 0..REQUESTS {
+        assert_eq!(scene.deliver(B, &thousand(request, 4)), 0);
+    }
+    scene.elect([false, true]);
+    let answer_for = |scene: &mut Scene, answer, seconds: u64| {
+        let mut attempts = 0;
+        for _ in 0..10 * seconds {
+            scene.now = scene.now.after(Millis(100));
+            scene.ledger.on_tick(scene.now);
+            while scene.ledger.has_due() {
+                if let Some(batch) = scene.ledger.poll_batch(scene.now) {
+                    scene.answer(batch, answer);
+                    attempts += 1;
+                }
+            }
+        }
+        attempts
+    };
+    let retries = answer_for(&mut scene, FAILED, 40) - REQUESTS;
+    assert!((360..=400).contains(&retries), "{retries} retries in 40 s");
+    assert_eq!(answer_for(&mut scene, Answer::Stored, 6), REQUESTS);
+}
+
+#[test]
+fn a_large_standbys_backlog_stays_a_round_ahead_of_the_promoted_source() {
+    let mut scene = Scene::empty();
+    let round = |scene: &mut Scene, source, second| {
+        (0..150).for_each(|request| _ = scene.deliver(source, &thousand(request, second)));
+    };
+    [(A, 0), (A, 16), (B, 36)].into_iter().for_each(|(it, second)| round(&mut scene, it, second));
+    let is_taken = |scene: &mut Scene, request, second| {
+        let admission = scene.ledger.on_request(B, &thousand(request, second), scene.now);
+        matches!(admission, Admission::Taken { .. })
+    };
+    assert!(is_taken(&mut scene, 0, 52), "a standby without a backlog is held for a window");
+    assert!(!is_taken(&mut scene, 0, 200), "from here on it has a backlog");
+    assert!(!is_taken(&mut scene, 1, 52));
+    for request in [0, 1] {
+        assert_eq!(scene.deliver(A, &thousand(request, 32)), 1000);
+    }
+    assert!(is_taken(&mut scene, 1, 52));
+}

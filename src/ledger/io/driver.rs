@@ -1,7 +1,7 @@
 //! Drives one group's ledger: keeps the request bodies, and decides which parts of them are sent.
 //!
-//! Metadata is forwarded with the promoted source's requests, and dropped from a standby's.
-//! Exemplars follow their samples. A standby's body that can't be parsed is kept in case of a
+//! Metadata is forwarded with the promoted source's requests, and dropped from a standby's if
+//! it is certain to be that. Exemplars follow their samples. A standby's body that can't be parsed is kept in case of a
 //! failover.
 
 #[cfg(test)]
@@ -17,7 +17,7 @@ use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 
-use crate::base::limits::{GAP_WAIT, HOLD_WINDOW, REPLAYS_IN_FLIGHT_MAX};
+use crate::base::limits::{COVERAGE_PERCENT_MIN, GAP_WAIT, HOLD_WINDOW, REPLAYS_IN_FLIGHT_MAX};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupState, LeadTransfer};
@@ -39,13 +39,13 @@ use crate::ledger::io::memory::MemoryUse;
 use crate::ledger::io::placement::Placement;
 use crate::ledger::io::ranking::Ranking;
 use crate::ledger::io::shard_series::ShardSeries;
-use crate::ledger::reports::counts::{GroupCounts, SampleCounts};
-use crate::ledger::reports::flow::{EndpointHealth, PromotedFlow};
 use crate::ledger::reports::refused::RefusedSamples;
 use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
 use crate::ledger::reports::timeline::Timeline;
 use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::ledger::state::clocks::Clocks;
+use crate::ledger::state::counts::{GroupCounts, SampleCounts};
+use crate::ledger::state::flow::{EndpointHealth, PromotedFlow};
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::label_watch::{LabelWatch, WatchContext};
 use crate::ledger::state::sources::Slot;
@@ -269,6 +269,8 @@ struct Reports {
     refused_log_limit: LogRateLimit,
     /// Whether all sources are silent, as last reported to the loss list. `None` before that.
     is_silent: Option<bool>,
+    /// When any source last pushed. The election may forget a source as soon as it is lost.
+    last_heard: Millis,
 }
 
 /// Lost samples that have not been added to the list of losses yet.
@@ -345,6 +347,7 @@ impl LedgerDriver {
             hold_window: HOLD_WINDOW,
             gap_wait: GAP_WAIT,
             out_of_order: OutOfOrder::Refused,
+            coverage_min: COVERAGE_PERCENT_MIN,
             uses_fast_path: true,
         };
         let mut ledger = GroupLedger::new(settings);
@@ -493,6 +496,7 @@ impl LedgerDriver {
             }
             return IntakeOutcome::Taken { outgoing, is_held: !is_promoted, paced: None };
         };
+        self.placement.shared_names.entry(source.id).or_default().on_request(&reading.samples);
         self.correct_clock(source, &mut reading.samples);
         let admission = match pusher {
             SenderKind::OtherProcess => {
@@ -517,8 +521,14 @@ impl LedgerDriver {
         let has_extras = reading.has_metadata || !reading.exemplar_series.is_empty();
         body.sample_count_if_plain = (!has_extras).then_some(reading.samples.len());
         let samples = batch.as_ref().map_or(&[][..], |batch| &batch.places);
-        let (entries, has_metadata) =
-            (reading.exemplar_series.len(), reading.has_metadata && is_promoted);
+        // A request without samples has no replica label, so it may be the promoted source's.
+        let may_be_promoted = reading.samples.is_empty()
+            && self.ledger.role() == LedgerRole::Leads
+            && self.context.settings.load().has_replica_labels;
+        let (entries, has_metadata) = (
+            reading.exemplar_series.len(),
+            reading.has_metadata && (is_promoted || may_be_promoted),
+        );
         // Exemplars are not worth a 503, so none are held when memory is short.
         let may_wait = entries > 0
             && self.room() == Room::Enough
@@ -534,7 +544,8 @@ impl LedgerDriver {
             && exemplar_series.len() == entries
             && has_metadata == reading.has_metadata;
         let goes = batch.is_some()
-            || is_promoted && (is_whole || has_metadata || !exemplar_series.is_empty());
+            || has_metadata
+            || is_promoted && (is_whole || !exemplar_series.is_empty());
         let content = match is_whole {
             true => OutgoingContent::Whole,
             false => OutgoingContent::OwnedSelection(OwnedSelection {

@@ -25,6 +25,8 @@ use crate::wire::remote_write::series::SeriesId;
 
 /// How often the table is replaced, to forget ended series and learn the current order.
 const RENEWED_EVERY: Millis = Millis(60 * 60_000);
+/// The table is also replaced once the series of one entry in so many have moved to other nodes.
+const LEFT_PARTS: usize = 8;
 /// Entries that are allocated together: 64 KiB.
 const CHUNK_ENTRIES: usize = 2048;
 /// Entries that a reader reserves at once, so that those of two cores don't interleave.
@@ -59,6 +61,8 @@ struct Table {
     index: Box<[AtomicU32]>,
     /// The number of entries that readers have asked for. Keeps rising when the table is full.
     wanted: AtomicUsize,
+    /// The number of series whose groups have moved to other nodes.
+    left: AtomicUsize,
 }
 
 /// The cached ID, target and kind of one series.
@@ -103,6 +107,15 @@ impl LabelTable {
         OpenTable { table, cursor }
     }
 
+    pub fn bytes(&self) -> usize {
+        self.0.load().bytes()
+    }
+
+    /// Records that a group with so many series has moved to other nodes.
+    pub fn on_series_left(&self, series: usize) {
+        self.0.load().left.fetch_add(series, Ordering::Relaxed);
+    }
+
     /// Replaces the table if necessary. Only one thread may call this, and not an event loop,
     /// because it initialises a whole index.
     pub fn on_tick(&self, free_bytes: usize, now: Millis) {
@@ -112,11 +125,13 @@ impl LabelTable {
         // memory changes.
         let affordable = (bytes_max / 2 / ENTRY_BYTES).clamp(ENTRIES_MIN, ENTRIES_MAX);
         let (wanted, capacity) = (table.wanted(), table.capacity());
-        let is_due = wanted > capacity && affordable >= capacity / 2 * 3
+        let left = table.left.load(Ordering::Relaxed).min(wanted);
+        let is_due = left > wanted / LEFT_PARTS
+            || wanted > capacity && affordable >= capacity / 2 * 3
             || table.bytes() > bytes_max && capacity > ENTRIES_MIN
             || now.since(table.made) >= RENEWED_EVERY;
         if is_due {
-            let entries = wanted.saturating_mul(2).clamp(ENTRIES_MIN, affordable);
+            let entries = (wanted - left).saturating_mul(2).clamp(ENTRIES_MIN, affordable);
             self.0.store(Arc::new(Table::new(table.generation + 1, now, entries)));
         }
     }
@@ -136,6 +151,7 @@ impl Table {
             chunks: (0..chunks).map(|_| OnceLock::new()).collect(),
             index,
             wanted: AtomicUsize::new(0),
+            left: AtomicUsize::new(0),
         }
     }
 
@@ -266,12 +282,6 @@ fn slot_entry_number(slot: u32) -> usize {
 mod tests {
     use super::*;
     use crate::wire::remote_write::series::SeriesHasher;
-
-    impl LabelTable {
-        pub(in crate::ledger::io) fn bytes(&self) -> usize {
-            self.0.load().bytes()
-        }
-    }
 
     const FREE: usize = 1 << 30;
 

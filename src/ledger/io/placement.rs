@@ -20,6 +20,7 @@ use crate::ledger::group_ledger::GroupLedger;
 use crate::ledger::io::context::LedgerContext;
 use crate::ledger::io::ranking::Ranking;
 use crate::ledger::io::shard_series::ShardSeries;
+use crate::ledger::reports::shared_name::SharedName;
 use crate::ledger::state::label_watch::LabelWatch;
 use crate::ledger::state::overlap::OverlapCount;
 use crate::runtime::log::Log;
@@ -27,6 +28,8 @@ use crate::wire::remote_write::labels::LabelSet;
 
 /// The percentage of a standby's series that the promoted source may lack without a warning.
 const MISSING_PERCENT_MAX: usize = 20;
+/// The overlap counts in a row in which it must lack them. One failed scrape shows in two.
+const MISSING_COUNTS_MIN: u32 = 3;
 /// How long a per-replica counter stays in the status after its last sample: a few slow scrapes.
 const OWN_COUNTER_SHOWN_FOR: Millis = Millis(300_000);
 /// A warning is logged only if its source has had none for this long.
@@ -42,8 +45,11 @@ pub struct Placement {
     refused_overlap_counts: BTreeMap<SourceId, OverlapCount<SourceId>>,
     /// A series of each standby that the promoted source lacks.
     pub missing: BTreeMap<SourceId, LabelSet>,
+    /// For each standby, the latest overlap counts in a row in which the promoted source lacked many.
+    missing_streaks: BTreeMap<SourceId, u32>,
     /// For each source, an example of a per-replica counter, and when one was last seen.
     pub replica_local_counters: BTreeMap<SourceId, (String, Millis)>,
+    pub shared_names: BTreeMap<SourceId, SharedName>,
     /// The sources for which a warning was logged, and when they last had one.
     warning_last_seen: BTreeMap<SourceId, Millis>,
 }
@@ -65,6 +71,10 @@ impl Placement {
         self.refused_overlap_counts.remove(&id);
         source.set_interval(overlap.shortest_interval());
         self.overlap_counts.insert(id, overlap);
+        let is_lacked =
+            seat.view().promoted.is_some_and(|it| self.missing_percent(id, it.source).is_some());
+        let streak = self.missing_streaks.entry(id).or_default();
+        *streak = if is_lacked { streak.saturating_add(1) } else { 0 };
         if group.view().role != NodeRole::Leader {
             return;
         }
@@ -167,7 +177,8 @@ impl Placement {
         self.overlap_counts.retain(|id, _| ranking.find(*id).is_some());
         self.refused_overlap_counts.retain(|id, _| ranking.find(*id).is_some());
         self.missing.retain(|id, _| ranking.find(*id).is_some());
-
+        self.missing_streaks.retain(|id, _| ranking.find(*id).is_some());
+        self.shared_names.retain(|id, _| ranking.find(*id).is_some());
         self.replica_local_counters.retain(|_, (_, seen)| now.since(*seen) < OWN_COUNTER_SHOWN_FOR);
         self.warning_last_seen.retain(|_, seen| now.since(*seen) < LOGGED_AGAIN_AFTER);
         for seat in seats {
@@ -177,7 +188,7 @@ impl Placement {
             for (_, source) in own.filter(|(_, it)| ranking.is_live(it.id)) {
                 let (name, before) = (&source.name_without_port, notes.len());
                 let is_twice =
-                    self.overlap_counts.get(&source.id).is_some_and(OverlapCount::is_sent_twice);
+                    self.shared_names.get(&source.id).is_some_and(SharedName::has_two_senders);
                 let twice = || is_twice.then(|| ReplicaNote::twice(name));
                 notes.extend(labels.shared_source_warning(source.id, name).or_else(twice));
                 let shard =
@@ -192,7 +203,13 @@ impl Placement {
                 let promoted = promoted.map(|(_, it)| it).filter(|it| it.id != source.id);
                 notes.extend(promoted.and_then(|it| self.note_of_standby(source, it, labels)));
                 if notes.len() > before && self.warning_last_seen.insert(source.id, now).is_none() {
-                    notes[before..].iter().for_each(|note| log.warn(&note.to_string()));
+                    for note in &notes[before..] {
+                        if note.is_fault {
+                            log.warn(&note.to_string())
+                        } else {
+                            log.info(&note.to_string())
+                        }
+                    }
                 }
             }
             seat.set_replica_notes(notes);
@@ -212,11 +229,17 @@ impl Placement {
         if !differing.is_empty() {
             return Some(ReplicaNote::labels(own, other, differing));
         }
-        let missing = 100 - self.percent(standby.id, promoted.id)?;
-        // Agents that divide targets among themselves each lack some of the others' series.
-        let is_one_sided = self.percent(promoted.id, standby.id)? >= 100 - MISSING_PERCENT_MAX;
+        self.missing_streaks.get(&standby.id).filter(|it| **it >= MISSING_COUNTS_MIN)?;
+        let missing = self.missing_percent(standby.id, promoted.id)?;
         let example = self.missing.get(&standby.id).map(LabelSet::describe).unwrap_or_default();
-        (missing > MISSING_PERCENT_MAX && is_one_sided)
-            .then(|| ReplicaNote::missing(own, other, missing / 10, example))
+        Some(ReplicaNote::missing(own, other, missing / 10, example))
+    }
+
+    /// Returns the percentage of a standby's series that the promoted source lacks, if it is large.
+    fn missing_percent(&self, standby: SourceId, promoted: SourceId) -> Option<usize> {
+        let missing = 100 - self.percent(standby, promoted).filter(|_| standby != promoted)?;
+        // Agents that divide targets among themselves each lack some of the others' series.
+        let is_one_sided = self.percent(promoted, standby)? >= 100 - MISSING_PERCENT_MAX;
+        (missing > MISSING_PERCENT_MAX && is_one_sided).then_some(missing)
     }
 }

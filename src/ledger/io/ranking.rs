@@ -129,7 +129,7 @@ mod tests {
     use crate::election::source::{GroupName, SourceName, Weight};
 
     #[test]
-    fn a_leader_that_was_told_nothing_expects_a_source_that_it_has_forgotten() {
+    fn a_leader_without_a_report_expects_a_source_that_it_has_forgotten() {
         let groups = GroupRegistry::new(1, 10);
         let [(group, a), (_, b)] = [b"a", b"b"].map(|name| {
             let (name, address) = (SourceName::Named((*name).into()), ([10, 0, 0, 1], 1).into());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::election::source::SourceId;
-use crate::ledger::state::scrapes::{GoodScrapeSpan, Scrapes};
+use crate::ledger::state::scrapes::{DEFAULT_INTERVAL_MS, GoodScrapeSpan, Scrapes};
 use crate::ledger::state::series::{Series, Stamp};
 use crate::ledger::state::sources::{Slot, Sources, required_watermark};
 use crate::ledger::state::table::SeriesTable;
@@ -22,12 +22,8 @@ pub const FILLED_NAMED_MAX: usize = 10;
 /// entries.
 const COUNT_STEPS: usize = 30;
 const COUNTED_AT_ONCE_MIN: usize = 256;
-/// This many targets take about a millisecond. With more, the targets are surveyed less often.
-const TARGETS_PER_STEP: usize = 20_000;
 /// Fills in this many of the last 16 minutes indicate a recurring problem.
 const FILLED_MINUTES_MIN: u32 = 3;
-/// Assumed while a series' interval is unknown: Prometheus' default.
-const UNKNOWN_INTERVAL_MS: i64 = 60_000;
 
 /// The numbers of series and targets of one live source, and its targets with problems.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,7 +101,7 @@ pub struct Survey {
     counted: usize,
     counts: Vec<SeriesCount>,
     /// Calls of `advance` since the targets were last surveyed.
-    calls_since_survey: usize,
+    calls_since_survey: u64,
 }
 
 impl Survey {
@@ -127,7 +123,7 @@ impl Survey {
             self.counts.clear();
         }
         self.calls_since_survey += 1;
-        if self.calls_since_survey * TARGETS_PER_STEP >= targets.iter_mut().len() {
+        if self.calls_since_survey >= targets.seconds_between_passes() {
             self.calls_since_survey = 0;
             self.filled = count_filled(targets);
             for slot in live {
@@ -142,7 +138,7 @@ impl Survey {
             .estimator
             .interval()
             .unpack()
-            .map_or(UNKNOWN_INTERVAL_MS, |interval| interval.ms);
+            .map_or(DEFAULT_INTERVAL_MS, |interval| interval.ms);
         let is_sent = |it: &Stamp| {
             !it.is_marker() && is_current(sources, it.source(), it.time(), interval_ms)
         };
@@ -194,8 +190,7 @@ fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> Targ
 
 /// Returns the source's unbroken run of successful scrapes of a target, if that run is still going.
 fn good_stretch(scrapes: &Scrapes, sources: &Sources, source: Slot) -> Option<GoodScrapeSpan> {
-    let (log, interval_ms) =
-        (scrapes.log(source)?, scrapes.interval().map_or(UNKNOWN_INTERVAL_MS, |it| it.ms));
+    let (log, interval_ms) = (scrapes.log(source)?, scrapes.interval_ms_or_default());
     let (newest, kind) = log.newest();
     log.last_stretch()
         .filter(|_| kind == Kind::Value && is_current(sources, source, newest, interval_ms))

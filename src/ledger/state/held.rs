@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::base::time::Millis;
 use crate::ledger::state::intervals::PackedInterval;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
+use crate::ledger::state::outage::FAILING_TOLERATED;
 use crate::ledger::state::retries::{Fingerprint, Retry};
 use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::Slot;
@@ -24,6 +25,10 @@ const CURSOR_BYTES: usize = 32;
 /// How often in a row a request may be deferred before it is sent in pieces. Without a bound, each
 /// response would cause a scan of the whole backlog.
 const DEFERRALS_MAX: u8 = 8;
+
+/// How long the held rest of a dropped request may fail while the endpoints take others. It outlasts
+/// a run of 429s, and ends before its series is a default window ahead.
+pub const DROPPED_RETRIED_FOR: Millis = Millis(60_000);
 
 /// Identifies a request within one ledger. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -75,8 +80,17 @@ pub struct HeldSample {
     pub follows_value: bool,
     /// The rule has chosen a newer sample over this one, so it cannot fill a gap.
     pub is_passed_over: bool,
-    /// The sample is in flight ahead of a standby's earlier ones. If it fails, those keep their turn.
-    pub is_overtaking: bool,
+    pub turn: Turn,
+}
+
+/// Whether a sample of the promoted source goes ahead of a standby's earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turn {
+    InOrder,
+    /// It is in flight ahead of them. If it fails, they keep their turn.
+    Overtaking,
+    /// It has gone ahead and failed. The endpoints may have it, so it waits for no further fill.
+    Tried,
 }
 
 const _: () = assert!(size_of::<HeldSample>() == 32);
@@ -86,12 +100,21 @@ const _: () = assert!(size_of::<HeldSample>() == 32);
 pub enum Custody {
     /// The source waits for the endpoints' response, or got a 5xx or a 429.
     Sender,
-    /// The source may not repeat the request, and is not known to have got a 2xx: it has dropped the
-    /// request after a 429 or a 401, or another process has sent it. It is retried through an outage,
-    /// but left to its sender once the endpoints take others.
+    /// Another process has sent the request, and the source is not known to have got a 2xx. It is
+    /// retried through an outage, but left to its sender once the endpoints take others.
     Unknown,
+    /// The source has dropped the request after a 429 or a 401. That response was not about the held
+    /// samples, so the ledger still tries them, for up to [`DROPPED_RETRIED_FOR`].
+    Nobody,
     /// The source has got a 2xx.
     Ledger,
+}
+
+impl Custody {
+    /// Returns whether the source is known to count on the delivery of the request.
+    pub fn is_counted_on(self) -> bool {
+        matches!(self, Custody::Sender | Custody::Ledger)
+    }
 }
 
 #[derive(Debug)]
@@ -147,7 +170,8 @@ impl HeldRequest {
     pub fn is_senders_business(&self) -> bool {
         match self.custody {
             Custody::Sender => self.retry.has_failed(),
-            Custody::Unknown => self.retry.is_singled_out,
+            Custody::Unknown => self.retry.is_refused_alone_for(FAILING_TOLERATED),
+            Custody::Nobody => self.retry.is_refused_alone_for(DROPPED_RETRIED_FOR),
             Custody::Ledger => false,
         }
     }

@@ -4,10 +4,6 @@
 //! round twice, and one that is too long loses a round. A source that has stalled scrapes once off
 //! schedule, so a shorter distance counts only when it is the third in a row.
 //!
-//! Missed scrapes produce multiples of the interval, so multiples raise the estimate only if four
-//! in a row are equal. Even those may be missed scrapes, so an estimate raised in this way drops
-//! back as soon as a distance divides it.
-//!
 //! A series whose timestamps match its target's scrapes uses the interval of that `up`. Any other
 //! series of the target has its *own timestamps*, as cAdvisor's samples and rule results do.
 
@@ -31,10 +27,6 @@ const JITTER_PARTS: i64 = 10;
 
 /// Consecutive shorter distances to ignore: both replicas may have stalled at the same time.
 const SHORT_IGNORED: u8 = 2;
-/// A special value of the estimator's count of shorter distances. It means that the estimate has
-/// risen to a multiple of the previous one, perhaps only because of missed scrapes, and may drop
-/// back at once.
-const RAISED: u8 = SHORT_IGNORED + 1;
 /// Timestamps that must match a scrape for a series to count as scraped. One may match by chance.
 const MATCHES_MIN: u8 = 2;
 /// Lets a scraped series survive one mismatch, such as the zero inserted before a new counter.
@@ -160,13 +152,7 @@ impl IntervalEstimator {
             ms
         };
         let (new, shortest) = (Span::of(ms), self.shortest());
-        // An estimate that spans several scrapes may be a whole number of seconds by chance.
-        let is_long =
-            target_interval > 0 && shortest.ms().is_some_and(|it| 2 * it > 3 * target_interval);
-        // A distance in a series with irregular timestamps may also be whole seconds by chance.
-        let is_even = new.is_whole() && (shortest.is_whole() || !self.is_confirmed());
-        let is_odd = !new.is_whole() && shortest.is_whole() && !is_long
-            || !is_even && 2 * ms < target_interval;
+        let is_odd = !new.is_whole() && shortest.is_whole();
         // An estimate far below the target's interval may stem from an outlier, such as the zero
         // inserted before a new counter.
         let may_miss = shortest.ms().is_some_and(|it| {
@@ -176,68 +162,23 @@ impl IntervalEstimator {
             Some(_) if matches >= MATCHES_MIN && target_interval > 0 => {
                 (0, u64::from(Span::of(target_interval).0) * EACH_DISTANCE)
             }
-            _ if spans_gap && new > shortest && may_miss => (
-                self.short_distances(),
-                if target_interval > 0 && self.is_refuted_by(new) {
-                    self.with(new)
-                } else {
-                    self.0
-                },
-            ),
-            _ if self.short_distances() == RAISED
-                && new.is_whole()
-                && shortest.0.is_multiple_of(new.0) =>
-            {
-                (if new == shortest { RAISED } else { 0 }, self.with(new))
-            }
+            _ if spans_gap && new > shortest && may_miss => (self.short_distances(), self.0),
             // Ignore a shorter distance until it recurs. An unconfirmed estimate may span missed
             // scrapes, so it ignores only distances that look off schedule.
             _ if new < shortest
                 && (self.is_confirmed() || is_odd)
-                && (self.short_distances_in_row() < SHORT_IGNORED
-                    || is_odd && 2 * ms < target_interval) =>
+                && self.short_distances() < SHORT_IGNORED =>
             {
-                ((self.short_distances_in_row() + 1).min(SHORT_IGNORED), self.0)
+                (self.short_distances() + 1, self.0)
             }
             // The first distance came from a scrape that was off schedule.
             _ if new.is_whole() && !shortest.is_whole() && self.distances()[1].0 == 0 => {
                 (0, u64::from(new.0))
             }
-            _ => {
-                let distances = self.with(new);
-                let is_raised = IntervalEstimator(distances).shortest() > shortest
-                    || self.short_distances() == RAISED;
-                let is_multiple =
-                    target_interval == 0 && shortest.is_whole() && new.0.is_multiple_of(shortest.0);
-                (if is_raised && is_multiple { RAISED } else { 0 }, distances)
-            }
+            _ => (0, self.0 << DISTANCE_BITS | u64::from(new.0)),
         };
         self.0 = u64::from(short_distances << 2 | matches) << (4 * DISTANCE_BITS)
             | distances & DISTANCES;
-    }
-
-    /// Returns whether missed scrapes can't explain a longer distance. They produce multiples of
-    /// the interval, unless the timestamps are irregular, and then a distance seldom repeats.
-    fn is_refuted_by(self, new: Span) -> bool {
-        new.is_whole()
-            && !new.0.is_multiple_of(self.shortest().0)
-            && (!self.is_confirmed() || self.distances().contains(&new))
-    }
-
-    /// Returns the distances with `new` replacing the oldest. Keeps the interval as long as missed
-    /// scrapes explain the other distances.
-    #[inline(always)]
-    fn with(self, new: Span) -> u64 {
-        let ([.., oldest], shifted) =
-            (self.distances(), self.0 << DISTANCE_BITS | u64::from(new.0));
-        let all = IntervalEstimator(shifted).distances();
-        let is_multiple = |it: &Span| *it > oldest && it.0.is_multiple_of(oldest.0);
-        match oldest.is_whole() && all.iter().all(is_multiple) && all != [new; 4] {
-            true => {
-                shifted & DISTANCES >> DISTANCE_BITS | u64::from(oldest.0) << (3 * DISTANCE_BITS)
-            }
-            false => shifted,
-        }
     }
 
     #[inline(always)]
@@ -252,14 +193,10 @@ impl IntervalEstimator {
         (self.0 >> (4 * DISTANCE_BITS)) as u8 & 3
     }
 
-    /// Returns how many distances in a row were shorter than the estimate, or `RAISED`.
+    /// Returns how many distances in a row were shorter than the estimate.
     #[inline(always)]
     fn short_distances(self) -> u8 {
         (self.0 >> (4 * DISTANCE_BITS + 2)) as u8
-    }
-
-    fn short_distances_in_row(self) -> u8 {
-        self.short_distances() % RAISED
     }
 
     #[inline(always)]
@@ -314,16 +251,6 @@ impl IntervalEstimator {
         kept.unpack().or_else(|| self.interval().unpack())
     }
 
-    /// Returns whether two distances alternate, as when two senders with the same interval share a
-    /// source. Multiples do not count: federation that skips every third sample produces those.
-    pub fn is_alternating(&self) -> bool {
-        let [Some(a), Some(b), Some(c), Some(d)] = self.distances().map(Span::ms) else {
-            return false;
-        };
-        let is_same = |one: i64, other: i64| (one - other).abs() <= (a + b) / (5 * JITTER_PARTS);
-        is_same(a, c) && is_same(b, d) && ![a, 2 * a, a / 2].iter().any(|it| is_same(*it, b))
-    }
-
     /// Returns the estimated scrape interval. Unknown until a source has sent two samples.
     #[inline(always)]
     pub fn interval(&self) -> PackedInterval {
@@ -342,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn missed_scrapes_and_jitter_leave_the_step_as_it_is() {
+    fn missed_scrapes_and_jitter_leave_the_interval_as_it_is() {
         assert_eq!(interval_after(&[]), None);
         let interval = Some(Interval { ms: 16_000, gap: 24_000 });
         assert_eq!(interval_after(&[16_000, 32_010, 48_100, 160_000]), interval);
@@ -368,24 +295,6 @@ mod tests {
         assert_eq!(shortest(&[16_000, 32_000, 32_000, 32_000, 32_000]), Some(32_000));
     }
 
-    #[test]
-    fn missed_scrapes_teach_no_longer_step() {
-        let shortest =
-            |distances: &[i64]| interval_after(&[&[2_000; 4], distances].concat()).map(|it| it.ms);
-        assert_eq!(shortest(&[4_000, 8_000, 4_000, 12_000, 4_000]), Some(2_000));
-        assert_eq!(shortest(&[4_000, 8_000, 4_000, 4_000, 4_000, 4_000]), Some(4_000));
-    }
-
-    #[test]
-    fn a_step_that_missed_scrapes_have_doubled_ends_with_the_next_two_scrapes_in_a_row() {
-        let shortest =
-            |distances: &[i64]| interval_after(&[&[2_000; 4], distances].concat()).map(|it| it.ms);
-        assert_eq!(shortest(&[4_000, 4_000, 4_000, 4_000, 4_000, 2_000]), Some(2_000));
-        // A scrape that is off schedule by half an interval.
-        assert_eq!(shortest(&[1_000]), Some(2_000));
-        assert_eq!(shortest(&[4_000, 4_000, 4_000, 4_000, 6_000, 2_000]), Some(4_000));
-    }
-
     /// Returns the interval of a series with its own timestamps. A negative distance spans a gap in
     /// the scrapes of its target.
     fn interval_beside(target_interval: i64, distances: &[i64]) -> Option<i64> {
@@ -400,31 +309,11 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_a_scrape_off_its_tick_has_taught_does_not_outlast_the_holes_of_its_target() {
-        assert_eq!(
-            interval_beside(30_000, &[24_000, -30_000, -30_000, -30_000, -30_000]),
-            Some(30_000)
-        );
-        let rule = [5_000, 10_000, 10_000, 10_000, -30_000, 10_000];
-        assert_eq!(interval_beside(15_000, &rule), Some(10_000));
-        assert_eq!(interval_beside(30_000, &[1_000, -5_000, -5_000, -5_000, -5_000]), Some(5_000));
-    }
-
-    #[test]
-    fn a_distance_over_a_hole_confirms_the_step_that_it_equals() {
+    fn a_distance_over_a_hole_confirms_the_interval_that_it_equals() {
         assert_eq!(
             interval_beside(5_000, &[15_000, -15_010, -15_010, -15_010, 5_000]),
             Some(15_000)
         );
-    }
-
-    #[test]
-    fn uneven_times_that_are_whole_by_chance_teach_no_wrong_step() {
-        assert_eq!(interval_beside(15_000, &[-31_008, 15_400]), Some(15_400));
-        let short = [10_500, 11_300, 12_700, 13_400, 8_400, 9_500, 995];
-        assert_eq!(interval_beside(10_000, &short), Some(10_500));
-        let long = [10_500, 11_300, 12_700, 13_400, -29_000];
-        assert_eq!(interval_beside(10_000, &long), Some(10_500));
     }
 
     #[test]

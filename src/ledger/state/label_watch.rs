@@ -624,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn several_senders_behind_one_source_are_told_from_one_server() {
+    fn several_senders_behind_one_source_are_distinguished_from_one_server() {
         // Each word is a request, and each of its letters a value.
         let shared_source_warning = |name: &str, requests: &str, has_same_targets: bool| {
             let mut group = Group::new();

@@ -3,6 +3,8 @@
 pub mod absence;
 pub mod clocks;
 pub mod counters;
+pub mod counts;
+pub mod flow;
 pub mod gaps;
 pub mod held;
 pub mod intervals;
@@ -11,6 +13,7 @@ pub mod link;
 pub mod outage;
 pub mod overlap;
 pub mod pacing;
+pub mod pairing;
 pub mod progress;
 pub mod retries;
 pub mod scrapes;

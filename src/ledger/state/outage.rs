@@ -9,6 +9,10 @@
 //! series of the promoted source is sent as a *probe*. Probing with a whole request would be
 //! simpler. But if the endpoints return between the failure and the probe, the probe's series lose
 //! their fills.
+//!
+//! A group of 1.5 million series holds 750 requests for each round. Retrying each every 5 s would keep
+//! a core busy, and flood a storage that is down. So in an outage the retries take turns, at
+//! [`RETRIED_SAMPLES_PER_MS`]. The first success ends the outage, and with it the wait for a turn.
 
 use crate::base::limits::SENDER_LAG_MAX;
 use crate::base::time::Millis;
@@ -17,6 +21,11 @@ use crate::base::time::Millis;
 /// retries before and after it and a backoff fit into the 20 s that a disturbance may cost.
 pub const FAILING_TOLERATED: Millis = Millis(7_000);
 
+/// The rate of a group's retries in an outage: five requests of a Prometheus a second.
+pub const RETRIED_SAMPLES_PER_MS: usize = 10;
+/// The longest pause between two turns, so that a large request does not hide the end of an outage.
+const TURN_MAX: Millis = Millis(250);
+
 /// The recent responses of the endpoints, and the time that a group has spent in outages.
 #[derive(Debug, Default)]
 pub struct Outage {
@@ -24,9 +33,11 @@ pub struct Outage {
     failed_at: Option<Millis>,
     /// The time of the first failure of any request since the last success.
     failing_since: Option<Millis>,
-    /// When the endpoints last gave a final response.
+    /// When the endpoints last took a request.
     taken_at: Option<Millis>,
     probed_at: Millis,
+    /// The last turn that was given out in this outage.
+    last_turn: Millis,
     ticked_at: Millis,
     stopped: Millis,
 }
@@ -57,7 +68,19 @@ impl Outage {
     }
 
     pub fn begin(&mut self, now: Millis) {
-        self.failed_at = Some(now);
+        if self.failed_at.replace(now).is_none() {
+            self.last_turn = now;
+        }
+    }
+
+    /// Returns when a batch of so many samples may be retried, if the outage lasts until then.
+    pub fn take_turn(&mut self, samples: usize, now: Millis) -> Millis {
+        if !self.is_ongoing() {
+            return now;
+        }
+        let length = Millis((samples / RETRIED_SAMPLES_PER_MS) as u64).min(TURN_MAX);
+        self.last_turn = self.last_turn.max(now).after(length);
+        self.last_turn
     }
 
     /// Records a 5xx or a 429 of any request. Returns whether it is time for a probe.
@@ -71,9 +94,15 @@ impl Outage {
         is_due
     }
 
-    /// Records a final response.
+    /// Records a final response from the storage itself.
     pub fn on_taken(&mut self, now: Millis) {
-        (self.failed_at, self.failing_since, self.taken_at) = (None, None, Some(now));
+        self.taken_at = Some(now);
+        self.end();
+    }
+
+    /// Ends the outage. A 401 does only this: it may come from a gateway, whose storage still fails.
+    pub fn end(&mut self) {
+        (self.failed_at, self.failing_since) = (None, None);
     }
 
     /// Advances the clock. An outage also ends when nothing is tried any more.

@@ -20,8 +20,6 @@ pub struct OverlapCount<S> {
     samples: u64,
     /// For each other source, the number of samples whose series that source sends too.
     common: Vec<(S, u64)>,
-    /// Samples that look as if two senders had scraped their series.
-    samples_sent_twice: u64,
     /// The shortest and the longest interval seen.
     intervals_ms: [i64; 2],
     /// Some samples were accepted. A refused request is retried again and again, and shows only a
@@ -32,14 +30,7 @@ pub struct OverlapCount<S> {
 impl<S: Copy + Eq> OverlapCount<S> {
     pub fn new(began: Millis) -> OverlapCount<S> {
         let intervals_ms = [i64::MAX, 0];
-        OverlapCount {
-            began,
-            samples: 0,
-            common: Vec::new(),
-            samples_sent_twice: 0,
-            intervals_ms,
-            has_taken: false,
-        }
+        OverlapCount { began, samples: 0, common: Vec::new(), intervals_ms, has_taken: false }
     }
 
     /// Counts a sample, `weight` times, of a series that the `others` also send.
@@ -53,11 +44,6 @@ impl<S: Copy + Eq> OverlapCount<S> {
                 None => self.common.push((other, weight)),
             }
         }
-    }
-
-    /// Counts, `weight` times, a sample that suggests two senders behind this one source.
-    pub fn on_sent_twice(&mut self, weight: u64) {
-        self.samples_sent_twice += weight;
     }
 
     pub fn is_over(&self, now: Millis) -> bool {
@@ -82,20 +68,14 @@ impl<S: Copy + Eq> OverlapCount<S> {
         self.common.iter().filter(|it| 2 * it.1 > self.samples).map(|it| it.0).collect()
     }
 
-    /// Returns whether two senders seem to share this source's name.
-    pub fn is_sent_twice(&self) -> bool {
-        self.samples_sent_twice * 2 > self.samples
-    }
-
     pub fn shortest_interval(&self) -> Millis {
         Millis(self.intervals_ms[0].unsigned_abs())
     }
 
     /// Converts the identifiers of the other sources.
     pub fn renamed<T>(&self, name: impl Fn(S) -> T) -> OverlapCount<T> {
-        let OverlapCount { began, samples, samples_sent_twice, intervals_ms, has_taken, .. } =
-            *self;
+        let OverlapCount { began, samples, intervals_ms, has_taken, .. } = *self;
         let common = self.common.iter().map(|(other, count)| (name(*other), *count)).collect();
-        OverlapCount { began, samples, common, samples_sent_twice, intervals_ms, has_taken }
+        OverlapCount { began, samples, common, intervals_ms, has_taken }
     }
 }

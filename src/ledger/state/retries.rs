@@ -3,14 +3,16 @@
 //! A shard sends nothing else until its request is accepted. So a refused request that is never
 //! retried shows that the source has restarted, and has lost the samples queued behind it. Another
 //! shard may have delivered `up` for those rounds, so the absence of those samples must not count
-//! as [intentional](crate::ledger::rule#scrapes).
+//! as [intentional](crate::ledger::rule).
 //!
 //! After a 429, vmagent retries a request, while Prometheus drops it by default. The behaviour of
 //! each source is learned by observation.
 
 use std::collections::VecDeque;
 
-use crate::base::limits::{REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX, RETRY_AFTER_MAX};
+use crate::base::limits::{
+    REPLAY_BACKOFF_FIRST, REPLAY_BACKOFF_MAX, RETRY_AFTER_MAX, SENDER_LAG_MAX,
+};
 use crate::base::time::Millis;
 
 /// More than any sender has shards. Further refused requests are not tracked.
@@ -34,6 +36,8 @@ struct Throttled {
     request: Fingerprint,
     /// Deadline for the retry.
     due: Millis,
+    /// The source has been heard since the deadline, and has a few more seconds.
+    is_overdue: bool,
     /// The source has retried the request.
     is_repeated: bool,
     /// The samples of the request that the ledger has stopped retrying.
@@ -86,7 +90,8 @@ impl Retries {
             self.throttled.pop_front();
         }
         let due = resumes.after(REPEATED_WITHIN);
-        self.throttled.push_back(Throttled { request, due, is_repeated: false, given_up });
+        let (is_overdue, is_repeated) = (false, false);
+        self.throttled.push_back(Throttled { request, due, is_overdue, is_repeated, given_up });
         if self.retries_after_429 {
             self.on_failed(request);
         }
@@ -101,6 +106,12 @@ impl Retries {
 
     pub fn on_request(&mut self, request: Fingerprint, now: Millis) {
         self.owed.retain(|owed| *owed != request);
+        // A source that has stood still may send another shard's request before the retry.
+        for throttled in self.throttled.iter_mut().take_while(|it| it.due <= now || it.is_overdue) {
+            if !std::mem::replace(&mut throttled.is_overdue, true) {
+                throttled.due = now.after(SENDER_LAG_MAX);
+            }
+        }
         while self.throttled.front().is_some_and(|it| it.request != request && it.due <= now) {
             self.retries_after_429 &= self.throttled.pop_front().is_some_and(|it| it.is_repeated);
         }
@@ -146,6 +157,8 @@ pub struct Retry {
     pub failing_since: Option<Millis>,
     pub failed_at: Millis,
     pub due: Millis,
+    /// In an [outage](super::outage), the retry also waits for this time.
+    pub turn: Millis,
     pub pause: Millis,
     /// The endpoints have taken another request between two failures of this one.
     pub is_singled_out: bool,

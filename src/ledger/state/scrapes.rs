@@ -17,6 +17,8 @@ const STRETCHES_MAX: usize = 16;
 /// The number of latest scrapes whose exact times are kept. The remote-write shard of a series is
 /// seldom more scrapes than this away from the shard of its `up`.
 const RECENT_MAX: usize = 4;
+/// Assumed while an interval is unknown: Prometheus' default.
+pub const DEFAULT_INTERVAL_MS: i64 = 60_000;
 
 /// Whether a source has scraped a target successfully in a given round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,10 +75,6 @@ pub struct ScrapeLog {
     stretches: Vec<GoodScrapeSpan>,
     /// The times and results of the latest scrapes, newest first.
     recent: [(i64, Kind); RECENT_MAX],
-    /// For targets without `up`: the last stale marker that came less than a round after a value,
-    /// with no value at the same timestamp. It marks a failed scrape that follows an off-schedule
-    /// one too closely to leave a gap in the stretch.
-    early_marker: Option<i64>,
 }
 
 impl Scrapes {
@@ -86,6 +84,10 @@ impl Scrapes {
 
     pub fn interval(&self) -> Option<Interval> {
         self.estimator.interval().unpack()
+    }
+
+    pub fn interval_ms_or_default(&self) -> i64 {
+        self.interval().map_or(DEFAULT_INTERVAL_MS, |it| it.ms)
     }
 
     pub fn log(&self, source: Slot) -> Option<&ScrapeLog> {
@@ -112,7 +114,6 @@ impl Scrapes {
         }
         let interval = self.interval();
         if let Some(log) = self.logs.iter_mut().find(|it| it.source == source) {
-            log.early_marker.take_if(|it| *it == time);
             if time > log.newest().0 {
                 return log.push(time, kind, interval);
             } else if let Some(interval) = interval.filter(|_| kind == Kind::Value) {
@@ -121,25 +122,12 @@ impl Scrapes {
             return false;
         }
         let recent = [(time, Kind::StaleMarker); RECENT_MAX];
-        let mut log =
-            ScrapeLog { source, began: time, stretches: Vec::new(), recent, early_marker: None };
+        let mut log = ScrapeLog { source, began: time, stretches: Vec::new(), recent };
         log.push(time, kind, interval);
         log.recent = [(time, kind); RECENT_MAX];
         self.logs.reserve_exact(1);
         self.logs.push(log);
         false
-    }
-
-    /// Records a stale marker of a target without `up`.
-    pub fn on_marker(&mut self, marker: Stamp) {
-        let (time, soonest) = (marker.time(), self.interval().map_or(i64::MAX, Interval::soonest));
-        let Some(log) = self.logs.iter_mut().find(|it| it.source == marker.source()) else {
-            return;
-        };
-        let before = log.recent.iter().find(|it| it.0 <= time);
-        if before.is_some_and(|it| (1..soonest).contains(&(time - it.0))) {
-            log.early_marker = Some(time);
-        }
     }
 
     /// Returns whether a better source has successfully scraped the round of a sample.
@@ -153,6 +141,8 @@ impl Scrapes {
             .map(|it| it.began)
             .filter(|it| (time..=time + age_max).contains(it))
             .unwrap_or(time);
+        // Only the first round waits where the better source lacks the target, or each sample of an
+        // agent's share of the targets would be some 20 s late.
         let is_taken_over =
             question.stored.is_some_and(|it| it.is_value_of(question.sample.source()));
         let Some(log) = self.log(question.better) else {
@@ -169,24 +159,15 @@ impl Scrapes {
             true => question.interval.unwrap_or(interval).half().min(interval.half()),
             false => 0,
         };
-        // If a standby's sample was stored in place of the better source's last scrape, that scrape
-        // is not stored, and does not count for the half interval after it.
-        let filled = question.stored.filter(|_| is_taken_over).map(|it| it.time() + covered);
-        let end = |it: GoodScrapeSpan| it.last + if Some(it.last) > filled { covered } else { 0 };
-        if let Some(found) = log.stretch_where(|it| (it.first..=end(it)).contains(&time)) {
+        if let Some(found) = log.stretch_where(|it| (it.first..=it.last + covered).contains(&time))
+        {
             return found;
         }
         let is_open = question.stored.is_some_and(|it| {
             !it.is_marker() && (it.source() != question.better || !log.is_first_discovery())
         });
-        // Two sources discover a target at the same moment, and scrape it up to a round apart. That
-        // does not apply if the standby has had it for longer, and its failed scrape ended the
-        // series.
-        let was_there = question.stored.is_some_and(Stamp::is_marker)
-            && own.is_some_and(|it| {
-                it.began < log.began - interval.gap && it.newest().1 == Kind::Value
-            });
-        let is_new = !is_open && !was_there && log.has_scraped();
+        // Two sources discover a target at the same moment, and scrape it up to a round apart.
+        let is_new = !is_open && log.has_scraped();
         if is_new && (log.began - interval.ms..log.began).contains(&time) {
             return Presence::Scraped { resumed: None };
         }
@@ -238,7 +219,7 @@ impl Scrapes {
         let (jitter, gap) = interval.map_or((0, 0), |it| (it.ms - it.soonest(), it.gap));
         // Without an `up`, only a value with the same timestamp proves a good scrape, and any shard
         // may still deliver one.
-        if self.up == SeriesIndex::NONE && (log.remembers(time) || log.early_marker == Some(time)) {
+        if self.up == SeriesIndex::NONE && log.remembers(time) {
             return Presence::Unknown(source, time);
         }
         // A rule may end a series at any time. Only when the next scrape is due could the marker
@@ -256,20 +237,15 @@ impl Scrapes {
     }
 
     /// Returns whether a source has missed no scrape between two times. `None`: it has had no good
-    /// scrape since `from`, or that part of the log has been evicted.
+    /// scrape since `from`.
     pub fn is_whole(&self, source: Slot, [from, to]: [i64; 2], interval: Interval) -> Option<bool> {
         let (log, interval) = (self.log(source)?, self.interval().unwrap_or(interval));
         log.last_good_scrape_time().filter(|last| *last >= from - interval.gap)?;
-        if log.stretches.len() == STRETCHES_MAX && from < log.stretches[0].first {
-            return None;
-        }
-        Some(log.stretches.iter().enumerate().any(|(place, it)| {
-            // A target's first scrape may contain samples with older timestamps of their own.
-            let first =
-                it.first - if place == 0 && it.first == log.began { 2 * interval.gap } else { 0 };
+        Some(log.stretches.iter().any(|it| {
             // The last `up` may still wait in another shard.
             let is_open = log.newest() == (it.last, Kind::Value);
-            first <= from && to <= it.last + if is_open { interval.gap + BATCH_WAIT_MS } else { 0 }
+            it.first <= from
+                && to <= it.last + if is_open { interval.gap + BATCH_WAIT_MS } else { 0 }
         }))
     }
 }
@@ -281,10 +257,11 @@ impl ScrapeLog {
         let (before, kind_before) = self.newest();
         self.recent.rotate_right(1);
         self.recent[0] = (time, kind);
-        if kind_before == Kind::StaleMarker {
+        // A reload just before a target is dropped makes Prometheus send two markers.
+        if kind_before == Kind::StaleMarker && kind != Kind::StaleMarker {
             self.began = time;
         }
-        let is_next = interval.map_or(self.early_marker.is_none(), |it| time - before <= it.gap);
+        let is_next = interval.is_none_or(|it| time - before <= it.gap);
         let goes_on = kind_before == Kind::Value && is_next;
         match self.stretches.last_mut() {
             _ if kind != Kind::Value => {}
@@ -337,6 +314,16 @@ impl ScrapeLog {
         self.last_stretch().map(|it| it.last)
     }
 
+    /// Returns the last run of successful scrapes that had begun by this time.
+    pub fn stretch_up_to(&self, time: i64) -> Option<GoodScrapeSpan> {
+        self.stretches.iter().rfind(|it| it.first <= time).copied()
+    }
+
+    /// Returns the end of [`ScrapeLog::stretch_up_to`], which may lie after this time.
+    pub fn last_good_up_to(&self, time: i64) -> Option<i64> {
+        self.stretch_up_to(time).map(|it| it.last)
+    }
+
     /// Returns how many milliseconds between `from` and `to` lie within runs of successful scrapes.
     pub fn good_ms(&self, [from, to]: [i64; 2]) -> i64 {
         self.stretches.iter().map(|it| (it.last.min(to) - it.first.max(from)).max(0)).sum()
@@ -365,7 +352,6 @@ mod tests {
     use crate::ledger::state::intervals::Timing;
 
     const A: Slot = Slot(0);
-    const B: Slot = Slot(1);
     const INTERVAL: Interval = Interval { ms: 10_000, gap: 15_000 };
 
     /// `a` has scraped every ten seconds, and well at these.
@@ -379,20 +365,22 @@ mod tests {
         scrapes
     }
 
-    fn has_round(scrapes: &Scrapes, second: i64, stored: Stamp) -> bool {
-        let sample = Stamp::new(1000 * second, B, Kind::Value);
-        let (stored, interval) = (Some(stored), Some(INTERVAL));
-        let question =
-            PresenceQuery { sample, better: A, next: None, stored, may_be_covered: true, interval };
-        matches!(scrapes.presence(question), Presence::Scraped { .. })
-    }
-
     #[test]
-    fn forgotten_scrapes_are_no_hole() {
-        let scrapes = good_at((0..60).filter(|it| it % 3 < 2).map(|it| 10 * it));
-        let is_whole =
-            |from: i64| scrapes.is_whole(A, [1000 * from, 1000 * from + 10_000], INTERVAL);
-        assert_eq!([0, 300, 310].map(is_whole), [None, Some(true), Some(false)]);
+    fn a_standby_that_has_taken_a_target_over_does_not_wait_in_each_round() {
+        let (scrapes, standby) = (good_at([0, 10]), Slot(1));
+        let of = |second: i64| Stamp::new(1000 * second, standby, Kind::Value);
+        for better in [A, Slot(2)] {
+            let (sample, stored, interval) = (of(54), Some(of(44)), Some(INTERVAL));
+            let question = PresenceQuery {
+                sample,
+                better,
+                next: None,
+                stored,
+                may_be_covered: true,
+                interval,
+            };
+            assert_eq!(scrapes.presence(question), Presence::Missed);
+        }
     }
 
     #[test]
@@ -400,21 +388,5 @@ mod tests {
         let is_whole =
             |seconds: &[i64]| good_at(seconds.to_vec()).is_whole(A, [0, 30_000], INTERVAL);
         assert_eq!([is_whole(&[0, 10, 30]), is_whole(&[0, 10, 30, 20])], [Some(false), Some(true)]);
-    }
-
-    #[test]
-    fn a_scrape_that_a_fill_has_covered_covers_nothing() {
-        let scrapes = good_at([0, 20]);
-        let filled = |second: i64| Stamp::new(1000 * second, B, Kind::Value);
-        assert_eq!([14, 15].map(|it| has_round(&scrapes, 24, filled(it))), [true, false]);
-    }
-
-    #[test]
-    fn without_up_a_failed_scrape_is_a_hole_before_the_interval_is_known() {
-        let mut scrapes = Scrapes::new(SeriesIndex::NONE);
-        scrapes.on_scrape(A, (0, Kind::Value), IntervalEstimator::default());
-        scrapes.on_marker(Stamp::new(10_000, A, Kind::StaleMarker));
-        scrapes.on_scrape(A, (30_000, Kind::Value), IntervalEstimator::default());
-        assert!(!has_round(&scrapes, 14, Stamp::new(0, A, Kind::Value)));
     }
 }

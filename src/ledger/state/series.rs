@@ -370,7 +370,6 @@ impl Series {
                 Some(_) if is_past && self.estimator.is_confirmed() => {
                     return Some(distance).filter(|it| PackedInterval::of(*it).is_whole());
                 }
-                Some(interval) if is_past && distance >= interval.soonest() => {}
                 Some(_) | None => self.estimator.on_distance(
                     distance,
                     Timing { spans_gap: timing.spans_gap || was_absent, ..timing },

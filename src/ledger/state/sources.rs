@@ -6,9 +6,9 @@
 
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
-use crate::ledger::reports::counts::SampleCounts;
-use crate::ledger::reports::flow::RefusalStreak;
 use crate::ledger::state::absence::Absence;
+use crate::ledger::state::counts::SampleCounts;
+use crate::ledger::state::flow::RefusalStreak;
 use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::pacing::Pacing;
 use crate::ledger::state::progress::{Backlog, Tail, Watermark};
@@ -29,6 +29,17 @@ pub struct RankedSource {
     /// The promoted source decides which series exist. This source's samples only fill gaps in
     /// series that the promoted source sends both before and after the gap.
     pub defers_to_preferred: bool,
+}
+
+/// The result of a standby's [comparisons](super::pairing) with the promoted source, in the time of their samples.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Pairing {
+    /// The last time at which they shared `--min-coverage` of their targets.
+    pub paired_at: Option<i64>,
+    /// The last time at which the promoted source had an `up` that the standby lacked.
+    pub differed_at: Option<i64>,
+    /// The time that both sources' scrapes had passed at the last comparison.
+    pub compared_until: Option<i64>,
 }
 
 /// The 15-bit index of a source in one ledger.
@@ -77,6 +88,8 @@ pub struct Source {
     /// A wait for this standby has run out, and none begins until it has caught up.
     pub is_left_behind: bool,
     pub pacing: Pacing,
+    /// How its targets compare with the promoted source's, while it is a standby.
+    pub pairing: Pairing,
     /// Its refusals while it is promoted, for the status.
     pub flow: RefusalStreak,
     /// The oldest timestamp in the source's first request since this node began tracking the group.
@@ -99,7 +112,7 @@ pub struct Source {
     /// Samples up to this time came through another node. If they arrive again, they are duplicates
     /// and not backfill.
     pub duplicates_until: i64,
-    /// The source that was promoted before this one, and its newest sample at the change.
+    /// The source that was promoted before this one, and its newest sent sample at the change.
     pub predecessor: Option<(Slot, i64)>,
     /// The running measurement of how many series this source shares with each other source.
     pub overlap: Option<OverlapCount<Slot>>,
@@ -194,7 +207,7 @@ pub struct Sources(Vec<Source>);
 
 impl Sources {
     /// Updates the ranks from all sources that the election knows, best first.
-    pub fn on_election(&mut self, ranked: &[RankedSource], present: i64) {
+    pub fn on_election(&mut self, ranked: &[RankedSource]) {
         let before: Vec<(u32, Slot)> = self.promoted().map(|it| (self[it].seat, it)).collect();
         let is_known = |source: &Source| ranked.iter().any(|it| it.id == source.id);
         for source in self.0.iter_mut().filter(|source| !is_known(source)) {
@@ -222,7 +235,7 @@ impl Sources {
         for (seat, old) in before {
             if let Some(new) = self.promoted_in(seat).filter(|new| *new != old) {
                 let is_replica = self[old].seat == seat;
-                self[new].predecessor = is_replica.then_some((old, self[old].reached.min(present)));
+                self[new].predecessor = is_replica.then_some((old, self[old].sent_until));
             }
         }
     }
@@ -260,6 +273,7 @@ impl Sources {
             absence: None,
             is_left_behind: false,
             pacing: Pacing::default(),
+            pairing: Pairing::default(),
             flow: RefusalStreak::default(),
             held_requests: 0,
             replays: 0,
@@ -369,6 +383,13 @@ impl Sources {
             Some((before, until)) if time <= until && self[before].is_live => before,
             Some(_) | None => promoted,
         }
+    }
+
+    /// Returns whether a promoted source has replaced one that is lost, and not yet forgotten.
+    pub fn stands_in(&self, slot: Slot) -> bool {
+        self[slot]
+            .predecessor
+            .is_some_and(|(it, _)| !self[it].is_live && self[it].rank != usize::MAX)
     }
 
     /// Returns a source's rank for a sample at `time`; lower is better. A promotion does not affect

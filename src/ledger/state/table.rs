@@ -19,8 +19,11 @@ pub const PARTS: usize = 256;
 pub const PREFETCHED_MAX: usize = 32;
 /// Marks a free entry in [`SeriesTable::series_id_upper_halves`]. Real values use only 40 bits.
 pub const FREE: u64 = u64::MAX;
-/// Entries that are allocated together: 256 KiB.
-const CHUNK_ENTRIES: usize = 4096;
+/// Entries that are allocated together: 1 MiB. Blocks of up to half that share the allocator's pages
+/// with other groups', so a freed table would give no memory back.
+const CHUNK_ENTRIES: usize = 16_384;
+/// A chunk takes memory only as it is written, and is counted in steps of so many entries.
+const COUNTED_ENTRIES: usize = 4096;
 
 impl SeriesIndex {
     /// Stands for a series that the table had no room for.
@@ -89,6 +92,12 @@ impl SeriesTable {
         trail.guess(|place| (self.entry(place)?.key == key).then_some(SeriesIndex(place as u32)))
     }
 
+    /// Finds the next series of a request, without the index if `trail` predicts its entry.
+    #[inline(always)]
+    pub fn find_next(&self, trail: &mut EntryPredictor, id: SeriesId) -> Option<SeriesIndex> {
+        self.guess(trail, id).or_else(|| self.find(id).inspect(|it| trail.on_found(it.0 as usize)))
+    }
+
     /// Prefetches the index slots of these series, and then their entries. The loads have no branch
     /// between them, so their cache misses overlap.
     pub fn prefetch(&self, ids: impl Iterator<Item = SeriesId>) {
@@ -104,7 +113,7 @@ impl SeriesTable {
     }
 
     #[inline(always)]
-    fn entry(&self, number: usize) -> Option<&Series> {
+    pub fn entry(&self, number: usize) -> Option<&Series> {
         self.chunks.get(number / CHUNK_ENTRIES)?.get(number % CHUNK_ENTRIES)
     }
 
@@ -181,8 +190,11 @@ impl SeriesTable {
 
     /// Free entries do not count. They are used again before the table grows.
     pub fn bytes(&self) -> usize {
-        let later_chunks = self.chunks.len().saturating_sub(1) * CHUNK_ENTRIES;
-        let entries = self.chunks.first().map_or(0, Vec::capacity) + later_chunks;
+        let last = self
+            .chunks
+            .last()
+            .map_or(0, |it| it.capacity().min(it.len().next_multiple_of(COUNTED_ENTRIES)));
+        let entries = self.chunks.len().saturating_sub(1) * CHUNK_ENTRIES + last;
         (entries - self.free.len()) * size_of::<Series>() + self.index_bytes
     }
 }

@@ -34,6 +34,8 @@ const REMEMBERED_MAX: usize = 1024;
 const NAMES_MAX: usize = 10_000;
 /// Memory of a name, at most.
 const NAME_BYTES_MAX: usize = 200;
+/// A pass over this many targets takes about a millisecond.
+const TARGETS_PER_SECOND: usize = 20_000;
 
 /// The index of a sample's target, or a special value for alerts and series without a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -251,9 +253,7 @@ impl Targets {
     fn on_new_time(&mut self, key: Times, estimator: IntervalEstimator) -> Timing {
         let (scope, sample, before) = key;
         let target = self.all.get_mut(scope.0 as usize).unwrap_or(&mut self.no_target);
-        if !target.has_up() && sample.is_marker() {
-            target.scrapes.iter_mut().for_each(|it| it.on_marker(sample));
-        } else if !target.has_up() {
+        if !target.has_up() && !sample.is_marker() {
             // Without an `up`, the target's interval comes from its series. Keep the shorter or
             // more certain estimate: too long an interval hides failed scrapes, and an outlier
             // shows false ones.
@@ -284,23 +284,17 @@ impl Targets {
         self.target(scope).interval()
     }
 
-    /// Returns whether a target is known to be scraped at this interval, with or without an `up`.
-    pub fn has_interval(&self, scope: Scope, interval: PackedInterval) -> bool {
-        let mut all = self.all.get(scope.0 as usize).into_iter().flat_map(|it| &it.scrapes);
-        all.any(|it| it.estimator.is_confirmed() && it.estimator.interval() == interval)
-    }
-
     /// Returns whether a series' interval has been seen twice, in the series or in its target's `up`.
     pub fn is_interval_certain(&self, scope: Scope, series: IntervalEstimator) -> bool {
-        let ups = self.target(scope).scrapes.iter().filter(|it| it.up != SeriesIndex::NONE);
-        let mut ups = ups.map(|it| it.estimator);
-        ups.clone().all(|it| it.has_recurred())
-            && (series.has_recurred() || ups.any(|it| it.interval() == series.interval()))
+        let ups = || self.ups(scope).map(|it| it.estimator);
+        ups().all(|it| it.has_recurred())
+            && (series.has_recurred() || ups().any(|it| it.interval() == series.interval()))
     }
 
-    /// Returns whether a series' interval may still be the distance across a gap.
+    /// Returns whether a series' interval may still be the distance across a gap. A scraped series
+    /// copies the interval of its `up`, however uncertain that is.
     pub fn may_interval_be_too_long(&self, scope: Scope, series: IntervalEstimator) -> bool {
-        !series.is_confirmed() && !self.is_interval_certain(scope, series)
+        (series.is_scraped() || !series.is_confirmed()) && !self.is_interval_certain(scope, series)
     }
 
     /// Returns whether a better source has scraped the round of a sample.
@@ -363,12 +357,6 @@ impl Targets {
         !self.has_up(scope) && self.stand_ins.contains(&sample)
     }
 
-    /// Returns the time of a source's first value of a target that has no `up` so far.
-    pub fn first_without_up(&self, scope: Scope, source: Slot) -> Option<i64> {
-        let target = self.all.get(scope.0 as usize).filter(|it| !it.has_up())?;
-        Some(target.scrapes.first()?.log(source)?.began)
-    }
-
     /// Returns whether a source has sent an `up` of a target.
     pub fn is_scraped_by(&self, scope: Scope, source: Slot) -> bool {
         self.has_up(scope) && self.target(scope).scrapes.iter().any(|it| it.log(source).is_some())
@@ -391,12 +379,6 @@ impl Targets {
         self.target(scope).is_whole(source, times, interval) == Some(true)
     }
 
-    /// Returns whether a target's `up` looks as if two senders shared one name.
-    pub fn is_alternating(&self, scope: Scope) -> bool {
-        let target = self.target(scope);
-        target.has_up() && target.scrapes[0].estimator.is_alternating()
-    }
-
     /// Returns whether a source's `up` follows a skipped scrape, as after a restart.
     pub fn follows_missed_scrape(&self, scope: Scope, up: SeriesIndex, sample: Stamp) -> bool {
         let scrapes = self.target(scope).scrapes.iter().find(|it| it.up == up);
@@ -406,12 +388,13 @@ impl Targets {
         })
     }
 
-    /// Records that a standby's sample was stored in place of the promoted source's.
-    pub fn on_filled(
+    /// Counts a good scrape that the promoted source, or its lost predecessor, did not have. Call
+    /// this for each sample that is stored in their place.
+    pub fn count_filled_scrape(
         &mut self,
         scope: Scope,
-        (series, kind, time): (SeriesIndex, Kind, i64),
-        lacked_by: Slot,
+        series: SeriesIndex,
+        (time, kind): (i64, Kind),
     ) {
         let Some(target) = self.all.get_mut(scope.0 as usize) else { return };
         if kind == Kind::Value && target.scrapes.iter().any(|it| it.up == series) {
@@ -420,6 +403,11 @@ impl Targets {
                 (Some((before.saturating_add(1), time)), true);
             self.filled_scrapes += 1;
         }
+    }
+
+    /// Records that a standby's sample was stored in place of the promoted source's.
+    pub fn on_filled(&mut self, scope: Scope, time: i64, lacked_by: Slot) {
+        let Some(target) = self.all.get_mut(scope.0 as usize) else { return };
         let before = target.fills.filter(|it| it.lacked_by == lacked_by);
         let fills = before.unwrap_or(FillStreak { lacked_by, minutes: 0, since: time });
         target.fills = Some(FillStreak { minutes: fills.minutes | 1, ..fills });
@@ -439,8 +427,31 @@ impl Targets {
         }
     }
 
+    /// Returns the `up` series of a target.
+    pub fn ups(&self, scope: Scope) -> impl Iterator<Item = &Scrapes> {
+        self.target(scope).scrapes.iter().filter(|it| it.up != SeriesIndex::NONE)
+    }
+
+    /// Returns since when a source had been scraping without a pause, if it was at this time.
+    pub fn running_since(&self, source: Slot, time: i64, interval: Interval) -> Option<i64> {
+        let log = self.no_target.scrapes.first()?.log(source)?;
+        let stretch = log.stretch_up_to(time)?;
+        // The end of the last stretch may still be on its way.
+        let is_open = log.last_good_scrape_time() == Some(stretch.last);
+        (time <= stretch.last + if is_open { interval.gap } else { 0 }).then_some(stretch.first)
+    }
+
+    /// Returns how seldom periodic work may visit all targets.
+    pub fn seconds_between_passes(&self) -> u64 {
+        self.all.len().div_ceil(TARGETS_PER_SECOND).max(1) as u64
+    }
+
     /// Returns all targets, including unused entries.
-    pub fn iter_mut(&mut self) -> impl ExactSizeIterator<Item = &mut Target> {
+    pub fn iter(&self) -> impl Iterator<Item = &Target> {
+        self.all.iter()
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Target> {
         self.all.iter_mut()
     }
 

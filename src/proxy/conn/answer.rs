@@ -13,10 +13,12 @@ use crate::runtime::clock::BusyOrIdleWait;
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::conn::UpstreamConn;
 use crate::upstream::exchange;
+use crate::upstream::loss_list::{Loss, LossCause};
 use crate::wire::http::answer::{AnswerFraming, AnswerHead, RequestMethod};
 use crate::wire::http::body::Chunks;
 use crate::wire::http::head::{Persistence, Version};
 use crate::wire::http::reply::{self, MISDIRECTED, Refusal};
+use crate::wire::remote_write::announcement::BodyKind;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -318,6 +320,7 @@ impl SourceConn {
         if refusal.status().0 == 503 {
             self.resolver.on_refused(refusal);
         }
+        self.list_if_lost(refusal, Some(request));
         let persistence = match (request.persistence, refusal.persistence()) {
             (Persistence::KeepAlive, Persistence::KeepAlive) => Persistence::KeepAlive,
             (Persistence::Close, _) | (_, Persistence::Close) => Persistence::Close,
@@ -334,9 +337,14 @@ impl SourceConn {
     }
 
     /// Refuses a request that was not read to its end. The connection must close, because the start
-    /// of the next request is unknown.
-    pub(super) async fn refuse_unread(&mut self, error: RequestError) -> NextStep {
+    /// of the next request is unknown. Without a `request`, the head itself is refused.
+    pub(super) async fn refuse_unread(
+        &mut self,
+        error: RequestError,
+        request: Option<&InboundRequest>,
+    ) -> NextStep {
         let RequestError::Refused(refusal) = error else { return NextStep::Close };
+        self.list_if_lost(refusal, request);
         if refusal.status().0 == 503 {
             // The source is alive and will obey Retry-After, so it must not count as lost.
             self.resolver.on_refused_unread();
@@ -346,6 +354,26 @@ impl SourceConn {
             Ok(()) => NextStep::Linger,
             Err(_) => NextStep::Close,
         }
+    }
+
+    /// Lists remote write as lost if its sender drops it on this refusal. A refused head has no
+    /// group: a stranger could otherwise fill the list with names.
+    fn list_if_lost(&self, refusal: Refusal, request: Option<&InboundRequest>) {
+        let kind = || {
+            request.map_or_else(|| BodyKind::of_refused(self.buffer.bytes()), |it| it.announcement)
+        };
+        if !refusal.is_unlisted_loss() || kind() == BodyKind::Other {
+            return;
+        }
+        let (core, (status, why), sender) =
+            (&self.core, refusal.status(), self.resolver.peer().ip());
+        let message = format!("Highlander answered {status} to {sender}: {why}");
+        if core.turned_away_log_limit.allows(core.now()) {
+            core.log.warn(&format!("{message}; a sender drops such a request"));
+        }
+        let loss = Loss::new(LossCause::TurnedAway, message, core.clock.unix_now());
+        let group = request.and_then(|_| self.resolver.group_labels());
+        core.ledgers.context.losses.add(Loss { group, requests: 1, ..loss });
     }
 
     async fn write_refusal(

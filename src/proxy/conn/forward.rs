@@ -17,7 +17,10 @@ use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::delivery::Delivery;
 use crate::upstream::endpoint::{Endpoint, Recipient};
-use crate::upstream::exchange::{OutgoingRequest, SendResult, log_taken};
+use crate::upstream::exchange::{
+    OutgoingRequest, SendResult, error_message, log_taken, write_status,
+};
+use crate::upstream::loss_list::{Loss, LossCause};
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::{HeadForm, finish_head};
@@ -68,6 +71,15 @@ impl SourceConn {
         let (sent, lent) = self.send(request, framing, body, first).await;
         self.take_back(lent);
         let (upstream, answer) = sent.map_err(refusal_for_send_error)?;
+        if request.announcement == BodyKind::UnknownWrite
+            && let Some(cause) = LossCause::of(write_status(&upstream, &answer))
+        {
+            let loss =
+                Loss::new(cause, error_message(&upstream, &answer), self.core.clock.unix_now());
+            let endpoint = Some(request.config.endpoints.of(first).name.clone());
+            let group = self.resolver.group_labels();
+            self.core.ledgers.context.losses.add(Loss { group, endpoint, requests: 1, ..loss });
+        }
         self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await
     }
 
@@ -83,8 +95,12 @@ impl SourceConn {
         if let Some(endpoint) = self.endpoint_for_zero_copy(request, &body, protocol) {
             return self.send_zero_copy(request, (body, protocol), endpoint).await;
         }
+        let is_decoded = body.opened.is_some();
         let write = self.without_replica_labels(request, &mut body, protocol).await;
         let SourceConn { core, resolver, slot, .. } = &*self;
+        if !is_decoded {
+            core.check_encoding(&write).await?;
+        }
         let result = {
             let _in_flight = resolver.in_flight();
             fan_out::send(core, slot, resolver.group(), None, (&write, RetryOwner::Source)).await

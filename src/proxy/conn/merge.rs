@@ -170,6 +170,9 @@ impl SourceConn {
         let SourceConn { core, resolver, .. } = self;
         let (place, shared) = (ReaderPlace::of(arrival.request.body()), resolver.ledger());
         let mut arrival = core.with_reader(place, |reader| arrival.read(reader)).await;
+        if arrival.opened.is_none() {
+            core.check_encoding(&arrival.request).await?;
+        }
         loop {
             // Encode now: while we wait for the lock, the core's next request would overwrite this
             // message in the decoder.

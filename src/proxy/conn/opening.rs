@@ -18,7 +18,7 @@ impl SourceConn {
         }
         match self.read_trusted_header().await {
             Ok(()) => NextStep::Continue,
-            Err(error) => self.refuse_unread(error).await,
+            Err(error) => self.refuse_unread(error, None).await,
         }
     }
 

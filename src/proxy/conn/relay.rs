@@ -1,5 +1,8 @@
 //! Relays a request to the node that leads its group.
 //!
+//! The leader has to decode each body anyway. So it also removes the replica labels, unless the
+//! source has a name or a login, and most requests pass this node unread.
+//!
 //! During an upgrade the leader may be too old to read zstd. A request in zstd therefore carries an
 //! `Expect` header. An old node refuses that with 417, and then gets snappy.
 
@@ -9,6 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+use crate::election::group_view::RouteDecision;
 use crate::proxy::conn::answer::RELAYED;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::runtime::metrics::Counter;
@@ -47,7 +51,12 @@ impl SourceConn {
         let _share = body.share.take();
         loop {
             let answered = match self.encoding_in_place(request, body, to) {
-                Some(encoding) => self.relay_in_place(request, body, (to, &token), encoding).await,
+                Some(encoding) => {
+                    // Record the source's newest credentials. This node may have been the leader
+                    // before, and may still have requests of this source in its queues.
+                    self.resolver.on_common_head(&self.endpoint_head);
+                    self.relay_in_place(request, body, (to, &token), encoding).await
+                }
                 None => {
                     let (outgoing, encoding) =
                         self.prepare_for_relay(request, body, (to, &token)).await?;
@@ -66,6 +75,31 @@ impl SourceConn {
         }
     }
 
+    /// Tries once to relay a request with its replica labels, as if it came from the connection's
+    /// last replica. Returns `None` if the request has to take the usual route.
+    pub(super) async fn relay_unread(
+        &mut self,
+        request: &InboundRequest,
+        body: &mut ReceivedBody,
+    ) -> Result<Option<Persistence>, RequestError> {
+        if self.resolver.knows_replica()
+            && self.resolver.leaves_labels_to_leader()
+            && let RouteDecision::Relay(to) = self.resolver.judge(request.payload())
+            && let Some(encoding) = self.encoding_in_place(request, body, to)
+            && let Some(token) = self.resolver.own_relay_token()
+            && self.resolver.on_request(request.payload(), request.intent)?
+                == RouteDecision::Relay(to)
+            && let LeaderAnswer::Answered(upstream, answer) =
+                self.relay_in_place(request, body, (to, &token), encoding).await
+        {
+            return self
+                .forward_answer(request, body.bytes, RELAYED, upstream, answer)
+                .await
+                .map(Some);
+        }
+        Ok(None)
+    }
+
     /// Returns the body's encoding if the request can be relayed to `to` straight from the read
     /// buffer. A copy is needed to remove labels, to convert from zstd, and while `ctl explain` is
     /// searching requests.
@@ -79,7 +113,7 @@ impl SourceConn {
             && request.form == HeadForm::Common
             && body.separate_buffer.is_none()
             && body.owned.is_none()
-            && body.replica_labels.is_none()
+            && (body.replica_labels.is_none() || self.resolver.leaves_labels_to_leader())
             && !self.core.ledgers.context.searches.has_active_search();
         let encoding = goes_unchanged.then(|| Encoding::of(self.content(body)));
         encoding.filter(|it| *it == Encoding::Snappy || self.core.accepts_zstd(to))
@@ -94,9 +128,6 @@ impl SourceConn {
         (to, token): (SocketAddr, &[u8]),
         encoding: Encoding,
     ) -> LeaderAnswer {
-        // Record the source's newest credentials. This node may have been the leader before, and
-        // may still have requests of this source in its queues.
-        self.resolver.on_common_head(&self.endpoint_head);
         let relayed = relayed_head(&self.endpoint_head, request, token, encoding);
         let common = std::mem::replace(&mut self.endpoint_head, relayed);
         let in_read_buffer = ReceivedBody { bytes: body.bytes, ..ReceivedBody::default() };
@@ -132,7 +163,10 @@ impl SourceConn {
             let outgoing = OutgoingRequest { head, bytes, range, method: request.method };
             return Ok((outgoing, Encoding::Snappy));
         };
-        let write = self.without_replica_labels(request, body, protocol).await;
+        let write = match self.resolver.leaves_labels_to_leader() {
+            true => self.write_request(request, body, protocol),
+            false => self.without_replica_labels(request, body, protocol).await,
+        };
         let config = self.core.config();
         let mut write = config.with_common_head(&write).map_err(Refusal::Head)?;
         let mut encoding = write.encoding();

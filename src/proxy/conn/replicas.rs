@@ -55,13 +55,16 @@ impl SourceConn {
         if self.resolver.has_labels_removed() {
             return self.follow_route(request, body).await;
         }
+        if let Some(persistence) = self.relay_unread(request, &mut body).await? {
+            return Ok(persistence);
+        }
         self.wait_to_decode().await;
         let (mut parts, counts) = match self.split_by_sender(request, &body, protocol).await {
             Ok(SplitRequest::Rewritten(parts, counts)) => (parts, counts),
             Ok(SplitRequest::Whole { sender, opened, has_labels }) => {
                 if !self.resolver.on_replica(sender) {
-                    // Metadata from a replica that is not known yet can be discarded: it is resent
-                    // every minute, by then most likely after samples.
+                    // Metadata that comes before a group's first samples can be discarded: it is
+                    // resent every minute.
                     let counts = (protocol == Protocol::V2).then(Counts::default);
                     return self.answer_accepted(request, counts, RequestOutcome::Standby).await;
                 }

@@ -1,6 +1,7 @@
 //! Notices of a queue to the operator, and how they are logged: one line a minute of each kind, not
 //! one per request.
 
+use crate::base::text::counted;
 use crate::base::time::{Millis, UnixMillis};
 use crate::queue::io::disk::DiskFault;
 use crate::runtime::log::Log;
@@ -146,8 +147,9 @@ impl QueueLogger {
         } else if self.backlog_logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL) {
             self.backlog_logged_at = Some(now);
             self.log.warn(&format!(
-                "queue of endpoint '{name}' is behind: {records} records, {bytes} bytes on disk, \
+                "queue of endpoint '{name}' is behind: {}, {bytes} bytes on disk, \
                  the oldest is {} old",
+                counted(records, "record"),
                 Millis(age.0 / 1000 * 1000)
             ));
         }
@@ -180,7 +182,8 @@ impl QueueLogger {
                     .warn(&say("how far it was sent is not known: some is sent again".to_owned()));
             }
             QueueNotice::Dropped(records) => {
-                self.log.error(&say(format!("{records} records were dropped to make room")));
+                self.log
+                    .error(&say(format!("{} dropped to make room", counted(*records, "record"))));
             }
         }
     }

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timer_wakes_each_time_that_it_is_asked_to_before_the_next_beat() {
+    fn a_timer_wakes_each_time_that_it_is_asked_to_before_the_next_tick() {
         let (waker, mut receiver) = SenderWaker::new().expect("a pair of sockets");
         let timer = WakeTimer::start(waker).expect("a thread");
         let timeout = Some(Duration::from_secs(10));

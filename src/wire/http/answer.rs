@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn interim_answers_are_told_apart() {
+    fn interim_answers_are_distinguished() {
         let bytes = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 204 No Content\r\n\r\n";
         assert_eq!(parse(bytes, RequestMethod::Other), Ok(ParsedAnswer::Interim(25)));
         assert_eq!(

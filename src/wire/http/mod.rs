@@ -3,6 +3,9 @@
 //! Two parties must never read one byte stream differently: a request that a proxy and an endpoint
 //! cut at different places smuggles a second one past the first. So everything that two parsers
 //! could understand in two ways is refused.
+//!
+//! monoio-http 0.3 is not used: it panics on long header names, accepts two lengths, and bounds
+//! neither heads nor bodies.
 
 pub mod accept;
 pub mod answer;

@@ -20,6 +20,8 @@ pub enum Refusal {
     BodyTimedOut,
     /// The body is larger than `--max-body`.
     BodyTooLarge,
+    /// The body is neither snappy nor zstd, and no endpoint would say so to its source.
+    BodyMalformed,
     /// Name and password are missing or wrong.
     Unauthorized,
     /// Too many passwords wait to be checked.
@@ -60,7 +62,7 @@ pub enum Refusal {
     TooManySources,
     /// Another source was promoted while the request came in.
     PromotionChanged,
-    /// The request would wait behind samples that an endpoint has refused.
+    /// The request would wait behind samples that an endpoint has refused, or not yet been sent.
     Behind,
     /// The source is `--hold-window` ahead of the stored samples.
     Ahead,
@@ -111,6 +113,7 @@ impl Refusal {
             Refusal::HeadTimedOut => (503, "the head took too long"),
             Refusal::BodyTimedOut => (503, "the body took too long"),
             Refusal::BodyTooLarge => (413, "the body is larger than --max-body"),
+            Refusal::BodyMalformed => (400, "the body is neither a snappy block nor a zstd frame"),
             Refusal::Unauthorized => (401, "a name and a password are needed, and right ones"),
             Refusal::PasswordChecksBusy => (503, "too many passwords are being checked"),
             Refusal::NameTooLong => (400, "group, source or tenant has too long a name"),
@@ -154,6 +157,17 @@ impl Refusal {
         }
     }
 
+    /// Returns whether a sender drops the request on this answer, and nothing else lists that loss.
+    pub fn is_unlisted_loss(&self) -> bool {
+        match self {
+            // Only other nodes get these.
+            Refusal::NotLeader | Refusal::CopiesUnreadable => false,
+            // The loss is listed for its endpoint.
+            Refusal::EndpointTakesVersion1 => false,
+            _ => self.status().0 < 500,
+        }
+    }
+
     /// Returns whether the connection can stay open after this refusal. It closes if the end of the
     /// request is uncertain or was not read, because the next request could not be found.
     pub fn persistence(&self) -> Persistence {
@@ -175,6 +189,7 @@ impl Refusal {
             | Refusal::TooManyConnections
             | Refusal::ShuttingDown => Persistence::Close,
             Refusal::RemoteWriteOnly
+            | Refusal::BodyMalformed
             | Refusal::UnknownWrite
             | Refusal::QueueFull
             | Refusal::QueueTooSmall
@@ -370,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_lead_is_told_from_an_endpoint_that_answers_421() {
+    fn a_node_that_does_not_lead_is_distinguished_from_an_endpoint_that_answers_421() {
         let text = written(Refusal::NotLeader, RequestMethod::Other, Persistence::KeepAlive);
         assert!(is_misdirected(MISDIRECTED, text.as_bytes()), "{text}");
         assert!(!is_misdirected(MISDIRECTED, b"HTTP/1.1 421 Misdirected Request\r\n\r\n"));

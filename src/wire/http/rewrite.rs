@@ -490,7 +490,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_leader_is_told_that_a_relayed_source_ends_its_connection() {
+    fn the_leader_learns_that_a_relayed_source_ends_its_connection() {
         let mut out = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n".to_vec();
         let token = *b"token";
         add_relay_token(Persistence::Close, &token, &mut out);

@@ -7,7 +7,7 @@
 
 use super::protocol::Protocol;
 use super::write_request::VICTORIA_METRICS_VERSION_HEADER;
-use crate::wire::http::head::{Framing, Head};
+use crate::wire::http::head::{Framing, Head, header_room};
 
 /// Whether a request's head announces remote write, and in which version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +16,14 @@ pub enum BodyKind {
     /// Remote write with a message or an encoding that is unknown here.
     UnknownWrite,
     Other,
+}
+
+/// Whether a request brings data, in whatever format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Intent {
+    /// A health check, a query or a remote read.
+    Read,
+    Write,
 }
 
 const MEDIA_TYPE: &[u8] = b"application/x-protobuf";
@@ -33,6 +41,23 @@ const READ_VERSION_HEADER: &[u8] = b"x-prometheus-remote-read-version";
 /// count only where no header names its version.
 const NON_WRITE_PATH_SUFFIXES: [&[u8]; 6] =
     [b"/read", b"/v1/metrics", b"/v1/logs", b"/v1/traces", b"/loki/api/v1/push", b"/api/v1/import"];
+
+/// Ends of paths at which a POST only reads.
+const READ_PATHS: [&[u8]; 13] = [
+    b"/read",
+    b"/api/v1/query",
+    b"/api/v1/query_range",
+    b"/api/v1/series",
+    b"/api/v1/labels",
+    b"/api/v1/query_exemplars",
+    b"/api/v1/format_query",
+    b"/api/v1/parse_query",
+    b"/api/v1/export",
+    b"/health",
+    b"/healthy",
+    b"/healthz",
+    b"/ready",
+];
 
 /// Ends of paths at which receivers take nothing but remote write: Prometheus and VictoriaMetrics,
 /// Mimir and Cortex, Thanos.
@@ -73,6 +98,31 @@ impl BodyKind {
             None if is_write => BodyKind::UnknownWrite,
             None => BodyKind::Other,
         }
+    }
+
+    /// Like [`BodyKind::of`], for the first bytes of a request whose head may be malformed.
+    pub fn of_refused(bytes: &[u8]) -> BodyKind {
+        let mut room = header_room();
+        if let Ok(Some(head)) = Head::parse(bytes, &mut room) {
+            return BodyKind::of(&head);
+        }
+        let bytes = bytes.to_ascii_lowercase();
+        let has = |part: &&[u8]| memchr::memmem::find(&bytes, &part.to_ascii_lowercase()).is_some();
+        let mut signs =
+            [WRITE_VERSION_HEADER, VICTORIA_METRICS_VERSION_HEADER].into_iter().chain(WRITE_PATHS);
+        if has(&&b"POST "[..]) && signs.any(|it| has(&it)) {
+            BodyKind::UnknownWrite
+        } else {
+            BodyKind::Other
+        }
+    }
+}
+
+impl Intent {
+    pub fn of(head: &Head<'_>, kind: BodyKind) -> Intent {
+        let is_write = kind != BodyKind::Other
+            || head.framing != Framing::Length(0) && !has_path(head.target, &READ_PATHS);
+        if is_write { Intent::Write } else { Intent::Read }
     }
 }
 
@@ -207,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_message_or_encoding_of_remote_write_is_told_from_anything_else() {
+    fn an_unknown_message_or_encoding_of_remote_write_is_distinguished_from_anything_else() {
         let v3 = "Content-Type: application/x-protobuf;proto=io.prometheus.write.v3.Request";
         let cases: [(&[&str], BodyKind); 12] = [
             (&[v3, SNAPPY], BodyKind::UnknownWrite),

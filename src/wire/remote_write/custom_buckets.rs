@@ -33,7 +33,7 @@ pub struct CustomHistogram {
     count: f64,
     sum: f64,
     /// The upper bounds of all buckets but the last.
-    bounds: Vec<f64>,
+    pub bounds: Vec<f64>,
     /// The count of each bucket, not cumulative.
     buckets: Vec<f64>,
 }
@@ -75,6 +75,22 @@ impl CustomHistogram {
         Ok(Some(read))
     }
 
+    /// Returns a stale marker for each classic series of a histogram with these bounds.
+    pub fn stale_marker(bounds: &[f64], timestamp: i64) -> CustomHistogram {
+        let (bounds, buckets) = (bounds.to_vec(), vec![0.0; bounds.len() + 1]);
+        CustomHistogram {
+            timestamp,
+            count: 0.0,
+            sum: f64::from_bits(STALE_MARKER),
+            bounds,
+            buckets,
+        }
+    }
+
+    pub fn is_stale_marker(&self) -> bool {
+        self.sum.to_bits() == STALE_MARKER
+    }
+
     /// Returns the suffix of the name, the label `le` and the value of each series: the buckets in their order, the
     /// sum and the count.
     pub fn classic_series(&self) -> impl Iterator<Item = (&'static [u8], Option<String>, f64)> {
@@ -87,7 +103,7 @@ impl CustomHistogram {
             (b"_sum", None, self.sum),
             (b"_count", None, self.count),
         ];
-        let has_ended = self.sum.to_bits() == STALE_MARKER;
+        let has_ended = self.is_stale_marker();
         let all = below.chain(rest);
         all.map(move |(suffix, bound, value)| {
             (suffix, bound, if has_ended { self.sum } else { value })
@@ -98,6 +114,19 @@ impl CustomHistogram {
     pub fn bucket_of(&self, value: f64) -> usize {
         self.bounds.partition_point(|bound| *bound < value)
     }
+}
+
+/// Returns the timestamp of a native histogram of any schema, if it is a stale marker.
+pub fn stale_marker_time(message: &[u8]) -> Result<Option<i64>, BodyError> {
+    let (mut is_marker, mut timestamp) = (false, 0);
+    for field in Fields::of(message) {
+        match field? {
+            (SUM, value) => is_marker = value.double().is_ok_and(|it| it.to_bits() == STALE_MARKER),
+            (TIMESTAMP, value) => timestamp = value.int64()?,
+            _ => {}
+        }
+    }
+    Ok(is_marker.then_some(timestamp))
 }
 
 /// Writes a bound as Prometheus 3 does: `0.1`, `5.0`, `1e+06`, `1e-05`.

@@ -6,7 +6,8 @@
 //! that.
 
 use super::error::BodyError;
-use super::{snappy, zstd};
+use super::snappy::{self, SnappyError};
+use super::zstd::{self, ZstdError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
@@ -79,6 +80,16 @@ impl Decoder {
         Ok(&self.buffer[..self.last.bytes])
     }
 
+    /// Returns whether no limit would let a body be decoded. One above the limit is not read to its end.
+    pub fn is_malformed(&mut self, body: &[u8], decoded_bytes_max: usize) -> bool {
+        let error =
+            room_for(body, usize::MAX).and_then(|_| self.decode(body, decoded_bytes_max)).err();
+        matches!(
+            error,
+            Some(BodyError::Snappy(SnappyError::Malformed) | BodyError::Zstd(ZstdError::Malformed))
+        )
+    }
+
     /// Returns a token for the last decoded message, which `again` accepts.
     pub fn last(&self) -> Decoded {
         self.last
@@ -111,8 +122,6 @@ impl Decoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::remote_write::snappy::SnappyError;
-    use crate::wire::remote_write::zstd::ZstdError;
     use highlander::support::bodies::in_zstd;
 
     fn message(bytes: u32) -> Vec<u8> {

@@ -5,6 +5,7 @@
 
 pub mod added_label;
 pub mod announcement;
+pub mod converted;
 mod custom_buckets;
 pub mod edits;
 pub mod encoding;

@@ -208,7 +208,7 @@ pub enum Role {
 
 impl Role {
     #[inline]
-    pub(super) fn of(metric: &[u8]) -> Role {
+    pub fn of(metric: &[u8]) -> Role {
         match metric {
             b"up" => Role::Up,
             b"ALERTS" | b"ALERTS_FOR_STATE" => Role::Alert,

@@ -8,6 +8,8 @@
 //! could predict. The crate `snap` branches on each, and spends most of its time on wrong guesses. Here every
 //! usual element is the same move of 64 bytes, from the block or from the output. The bytes beyond its length
 //! are overwritten by the next element. `snap` is the oracle of the tests and of the fuzz target.
+//!
+//! Encoding is left to `snap`: reusing the incoming copies is no faster than compressing again.
 
 use std::fmt;
 use std::hint::select_unpredictable;

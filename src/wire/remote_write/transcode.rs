@@ -10,14 +10,15 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
-use super::custom_buckets::CustomHistogram;
+use super::converted::{Form, TenantHistograms};
+use super::custom_buckets::{CustomHistogram, stale_marker_time};
 use super::error::BodyError;
 use super::labels::{
     LABEL_NAME, LABEL_VALUE, Label, SERIES_LABELS, Symbols, each_label, push_label,
     put_all_but_labels,
 };
 use super::protobuf::{FieldValue, Fields, put_bytes, put_double, put_int64, put_varint};
-use super::protocol::{Point, Protocol};
+use super::protocol::{Point, Protocol, STALE_MARKER};
 
 // Field numbers of prometheus.WriteRequest and MetricMetadata.
 const V1_METADATA: u32 = 3;
@@ -81,13 +82,14 @@ impl<'m> Message<'m> {
 
     /// Writes these items as a message of the same version.
     pub fn part(self, items: Range<usize>) -> Result<Vec<u8>, BodyError> {
-        self.transcode(self.protocol, items, |_, _| true)
+        self.transcode(None, items, |_, _| true)
     }
 
     /// Writes the message in version 1.0. Metadata moves from the series to the request, once for each
     /// metric family. Start timestamps have no place in 1.0, and are not stored.
-    pub fn in_version_1(self) -> Result<Vec<u8>, BodyError> {
-        self.transcode(Protocol::V1, ALL_ITEMS, |_, _| true)
+    pub fn in_version_1(self, histograms: TenantHistograms<'_>) -> Result<Vec<u8>, BodyError> {
+        let conversion = (self.protocol == Protocol::V2).then_some(histograms);
+        self.transcode(conversion, ALL_ITEMS, |_, _| true)
     }
 
     /// Writes the series for which `keeps` returns true. It gets their labels, which it may change,
@@ -96,16 +98,21 @@ impl<'m> Message<'m> {
         self,
         keeps: impl FnMut(&mut [Label<'m>], usize) -> bool,
     ) -> Result<Vec<u8>, BodyError> {
-        self.transcode(self.protocol, ALL_ITEMS, keeps)
+        self.transcode(None, ALL_ITEMS, keeps)
     }
 
+    /// With `histograms` the message is converted to version 1.0.
     fn transcode(
         self,
-        to: Protocol,
+        mut histograms: Option<TenantHistograms<'_>>,
         items: Range<usize>,
         mut keeps: impl FnMut(&mut [Label<'m>], usize) -> bool,
     ) -> Result<Vec<u8>, BodyError> {
+        let to = if histograms.is_some() { Protocol::V1 } else { self.protocol };
         let mut transcoder = Transcoder { strings: Strings::of(self)?, output: Output::new(to) };
+        if let Some(histograms) = &mut histograms {
+            transcoder.note_custom_buckets(histograms)?;
+        }
         let (mut fields, mut labels, mut item) = (Fields::of(self.bytes), Vec::new(), 0);
         while let Some(field) = fields.next_with_bytes() {
             let (number, value, whole) = field?;
@@ -119,7 +126,9 @@ impl<'m> Message<'m> {
                         continue;
                     }
                     transcoder.strings.read_labels(series, &mut labels)?;
-                    if keeps(&mut labels, samples) {
+                    if let Some(histograms) = &mut histograms {
+                        transcoder.convert_series((series, samples), &labels, histograms)?;
+                    } else if keeps(&mut labels, samples) {
                         let wanted = items.start.saturating_sub(first)..items.end - first;
                         transcoder.put_series(series, &labels, wanted, end <= items.end)?;
                     }
@@ -168,84 +177,140 @@ impl<'m> Transcoder<'m> {
         wanted: Range<usize>,
         has_exemplars: bool,
     ) -> Result<(), BodyError> {
-        let (from, to) = (self.strings.message.protocol, self.output.protocol);
-        let mut out = std::mem::take(&mut self.output.series);
-        out.clear();
-        self.output.put_labels(labels, &mut out);
-        let (mut fields, mut place, mut is_native) = (Fields::of(series), 0, false);
-        let (mut metadata, mut custom, mut exemplars) = (None, None, Vec::new());
-        let labels_end = out.len();
+        let (protocol, mut out) = (self.output.protocol, self.output.begin_series(labels));
+        let (mut fields, mut place, mut metadata) = (Fields::of(series), 0, None);
         while let Some(field) = fields.next_with_bytes() {
             let (number, value, whole) = field?;
-            match (from.point(number), number, from) {
+            match (protocol.point(number), number, protocol) {
                 (Some(Point::Exemplar), ..) if !has_exemplars => {}
-                (Some(Point::Exemplar), ..) if from == to => {
-                    self.put_exemplar(value.bytes()?, &mut out)?
-                }
-                (Some(Point::Exemplar), ..) if exemplars.len() == EXEMPLARS_MAX => {
-                    return Err(BodyError::TooManySamples);
-                }
-                (Some(Point::Exemplar), ..) => exemplars.push(value.bytes()?),
-                (Some(point), ..) => {
+                (Some(Point::Exemplar), ..) => self.put_exemplar(value.bytes()?, &mut out)?,
+                (Some(_), ..) => {
                     let bytes = value.bytes()?;
-                    match (wanted.contains(&place), point) {
-                        (false, _) => {}
-                        (true, _) if from == to => {
-                            put_bytes(&mut out, to.point_field(point), bytes)
-                        }
-                        (true, Point::Histogram) => match CustomHistogram::read(bytes)? {
-                            Some(histogram) => {
-                                // The last histogram is written later, together with the exemplars.
-                                if let Some(earlier) = custom.replace(histogram) {
-                                    self.put_classic(labels, &earlier, &[])?;
-                                }
-                            }
-                            None => put_without(
-                                HISTOGRAM_START,
-                                (to.point_field(point), bytes),
-                                &mut out,
-                            )?,
-                        },
-                        (true, _) => {
-                            put_without(SAMPLE_START, (to.point_field(point), bytes), &mut out)?
-                        }
+                    if wanted.contains(&place) {
+                        put_bytes(&mut out, number, bytes);
                     }
                     place += 1;
-                    is_native |= point == Point::Histogram;
                 }
                 (None, SERIES_LABELS, _) => {}
                 (None, V2_METADATA, Protocol::V2) => {
                     metadata = Some(self.strings.read_metadata(value.bytes()?)?);
                 }
-                (None, ..) if from == to => out.extend_from_slice(whole),
-                (None, ..) => {}
+                (None, ..) => out.extend_from_slice(whole),
             }
         }
-        let is_replaced = custom.is_some() && out.len() == labels_end;
+        metadata.into_iter().for_each(|it| self.output.put_metadata(it, &mut out));
+        put_bytes(&mut self.output.message, protocol.series_field(), &out);
+        self.output.series = out;
+        Ok(())
+    }
+
+    /// Records the message's custom buckets in advance, since the classic form may come first.
+    fn note_custom_buckets(
+        &mut self,
+        histograms: &mut TenantHistograms<'_>,
+    ) -> Result<(), BodyError> {
+        let (bytes_left, mut labels) = (self.strings.bytes_left, Vec::new());
+        let all = Fields::of(self.strings.message.bytes).flatten();
+        for (_, series) in all.filter(|it| it.0 == Protocol::V2.series_field()) {
+            let series = series.bytes()?;
+            let points = Fields::of(series).flatten();
+            let mut points = points.filter(|it| Protocol::V2.point(it.0) == Some(Point::Histogram));
+            let first = points.next().map(|it| it.1.bytes()).transpose()?;
+            let custom = first.map(CustomHistogram::read).transpose()?.flatten();
+            if let Some(custom) = custom.filter(|it| !it.is_stale_marker()) {
+                self.strings.read_labels(series, &mut labels)?;
+                histograms.on_custom_buckets(name_of(&labels), &labels, &custom.bounds);
+            }
+        }
+        self.strings.bytes_left = bytes_left;
+        Ok(())
+    }
+
+    /// Appends a series of version 2.0, which has so many samples and histograms, in version 1.0.
+    fn convert_series(
+        &mut self,
+        (series, samples): (&'m [u8], usize),
+        labels: &[Label<'m>],
+        histograms: &mut TenantHistograms<'_>,
+    ) -> Result<(), BodyError> {
+        let field_of = |point| Protocol::V1.point_field(point);
+        let (mut out, is_classic) =
+            (self.output.begin_series(labels), histograms.has_classic_name(name_of(labels)));
+        let (labels_end, mut is_native) = (out.len(), false);
+        let (mut metadata, mut custom, mut exemplars) = (None, None, Vec::new());
+        for field in Fields::of(series) {
+            let (number, value) = field?;
+            match Protocol::V2.point(number) {
+                Some(Point::Exemplar) if exemplars.len() == EXEMPLARS_MAX => {
+                    return Err(BodyError::TooManySamples);
+                }
+                Some(Point::Exemplar) => exemplars.push(value.bytes()?),
+                Some(Point::Sample) => {
+                    let bytes = value.bytes()?;
+                    if !is_classic || histograms.claim(labels, Form::Classic, sample_time(bytes)?) {
+                        put_without(SAMPLE_START, (field_of(Point::Sample), bytes), &mut out)?;
+                    }
+                }
+                Some(Point::Histogram) => {
+                    let (bytes, marker) = (value.bytes()?, stale_marker_time(value.bytes()?)?);
+                    let ended = marker.and_then(|time| {
+                        Some(CustomHistogram::stale_marker(&histograms.bounds(labels)?, time))
+                    });
+                    let read = CustomHistogram::read(bytes)?;
+                    match (&read, marker) {
+                        (Some(_), _) => {}
+                        // VictoriaMetrics would store a native marker's count, 0, as `_count`. Among
+                        // other histograms it stays native: a storage reads a series' samples first.
+                        (None, Some(time)) if samples == 1 => {
+                            put_sample(f64::from_bits(STALE_MARKER), time, &mut out);
+                        }
+                        (None, Some(_)) if ended.is_some() => {}
+                        (None, _) => {
+                            put_without(
+                                HISTOGRAM_START,
+                                (field_of(Point::Histogram), bytes),
+                                &mut out,
+                            )?;
+                        }
+                    }
+                    // The last histogram is written later, together with the exemplars.
+                    if let Some(earlier) = ended.or(read).and_then(|it| custom.replace(it)) {
+                        self.put_classic(labels, &earlier, &[], Some(histograms))?;
+                    }
+                    is_native = true;
+                }
+                None if number == V2_METADATA => {
+                    metadata = Some(self.strings.read_metadata(value.bytes()?)?);
+                }
+                None => {}
+            }
+        }
+        let bounds = (samples == 0).then(|| histograms.bounds(labels)).flatten();
         if let Some(last) = custom {
-            self.put_classic(labels, &last, &std::mem::take(&mut exemplars))?;
+            self.put_classic(labels, &last, &std::mem::take(&mut exemplars), Some(histograms))?;
+        } else if let Some(bounds) = &bounds {
+            let buckets = CustomHistogram::stale_marker(bounds, 0);
+            self.put_classic(labels, &buckets, &std::mem::take(&mut exemplars), None)?;
         }
         for exemplar in exemplars {
             self.put_exemplar(exemplar, &mut out)?;
         }
-        match (metadata, to) {
-            (None, _) => {}
-            (Some(metadata), Protocol::V1) => self.output.put_family(labels, metadata, is_native),
-            (Some(metadata), Protocol::V2) => self.output.put_metadata(metadata, &mut out),
-        }
-        if !is_replaced {
-            put_bytes(&mut self.output.message, to.series_field(), &out);
+        metadata.into_iter().for_each(|it| self.output.put_family(labels, it, is_native));
+        if out.len() > labels_end || samples == 0 && bounds.is_none() {
+            put_bytes(&mut self.output.message, Protocol::V1.series_field(), &out);
         }
         self.output.series = out;
         Ok(())
     }
 
-    /// Appends the series of a classic histogram in 1.0. Each exemplar goes with the bucket of its value.
+    /// Appends the series of a classic histogram in 1.0. Each exemplar goes with the bucket of its
+    /// value. Without `histograms` only the exemplars are written.
     fn put_classic(
         &mut self,
         labels: &[Label<'m>],
         histogram: &CustomHistogram,
         exemplars: &[&'m [u8]],
+        mut histograms: Option<&mut TenantHistograms<'_>>,
     ) -> Result<(), BodyError> {
         let mut by_bucket = Vec::new();
         for exemplar in exemplars {
@@ -256,25 +321,27 @@ impl<'m> Transcoder<'m> {
         }
         by_bucket.sort_by_key(|(bucket, _)| *bucket);
         let mut exemplars = by_bucket.into_iter().peekable();
-        let name = labels.iter().find(|(name, _)| *name == b"__name__").map_or(&[][..], |it| it.1);
         for (place, (suffix, bound, value)) in histogram.classic_series().enumerate() {
-            let (name, mut series, mut part) = ([name, suffix].concat(), Vec::new(), Vec::new());
+            let name = [name_of(labels), suffix].concat();
             let mut own = vec![(&b"__name__"[..], &name[..])];
             own.extend(bound.as_ref().map(|bound| (&b"le"[..], bound.as_bytes())));
             let others = labels.iter().filter(|it| own.iter().all(|own| own.0 != it.0));
-            let mut all: Vec<_> = others.chain(&own).collect();
+            let mut all: Vec<_> = others.chain(&own).copied().collect();
             all.sort_by_key(|(name, _)| *name);
-            all.into_iter().for_each(|label| put_pair(*label, &mut part, &mut series));
-            part.clear();
-            put_double(&mut part, SAMPLE_VALUE, value);
-            put_int64(&mut part, SAMPLE_TIMESTAMP, histogram.timestamp);
-            put_bytes(&mut series, Protocol::V1.point_field(Point::Sample), &part);
+            let (mut series, mut part) = (Vec::new(), Vec::new());
+            all.iter().for_each(|label| put_pair(*label, &mut part, &mut series));
+            let (labels_end, time) = (series.len(), histogram.timestamp);
+            if histograms.as_mut().is_some_and(|it| it.claim(&all, Form::Native, time)) {
+                put_sample(value, time, &mut series);
+            }
             let left = self.strings.bytes_left.checked_sub(series.len());
             self.strings.bytes_left = left.ok_or(BodyError::LabelsTooLong)?;
             while let Some((_, exemplar)) = exemplars.next_if(|(bucket, _)| *bucket == place) {
                 self.put_exemplar(exemplar, &mut series)?;
             }
-            put_bytes(&mut self.output.message, Protocol::V1.series_field(), &series);
+            if series.len() > labels_end {
+                put_bytes(&mut self.output.message, Protocol::V1.series_field(), &series);
+            }
         }
         Ok(())
     }
@@ -289,6 +356,23 @@ impl<'m> Transcoder<'m> {
         put_bytes(series, self.output.protocol.point_field(Point::Exemplar), &out);
         Ok(())
     }
+}
+
+fn name_of<'m>(labels: &[Label<'m>]) -> &'m [u8] {
+    labels.iter().find(|(name, _)| *name == b"__name__").map_or(&[], |it| it.1)
+}
+
+fn sample_time(sample: &[u8]) -> Result<i64, BodyError> {
+    let time = Fields::of(sample).flatten().filter(|it| it.0 == SAMPLE_TIMESTAMP).last();
+    Ok(time.map_or(Ok(0), |it| it.1.int64())?)
+}
+
+/// Appends a sample to a series in 1.0.
+fn put_sample(value: f64, time: i64, series: &mut Vec<u8>) {
+    let mut sample = Vec::new();
+    put_double(&mut sample, SAMPLE_VALUE, value);
+    put_int64(&mut sample, SAMPLE_TIMESTAMP, time);
+    put_bytes(series, Protocol::V1.point_field(Point::Sample), &sample);
 }
 
 /// Appends a message as a field, without one of its own fields.
@@ -404,6 +488,14 @@ impl<'m> Output<'m> {
             output.reference(b"");
         }
         output
+    }
+
+    /// Lends the scratch memory for a series, with its labels written.
+    fn begin_series(&mut self, labels: &[Label<'m>]) -> Vec<u8> {
+        let mut series = std::mem::take(&mut self.series);
+        series.clear();
+        self.put_labels(labels, &mut series);
+        series
     }
 
     fn put_labels(&mut self, labels: &[Label<'m>], out: &mut Vec<u8>) {

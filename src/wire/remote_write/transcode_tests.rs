@@ -1,12 +1,17 @@
 use super::*;
+use crate::wire::remote_write::converted::ConvertedHistograms;
 use crate::wire::remote_write::labels::LABELS_MAX;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::STALE_MARKER;
-use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+use crate::wire::remote_write::v1::{self, Sample, WriteRequestBuilder};
 use highlander::support::v2::RequestBuilder;
 
 fn message(protocol: Protocol, bytes: &[u8]) -> Message<'_> {
     Message { protocol, bytes, decoded_bytes_max: 1 << 20 }
+}
+
+fn in_version_1(bytes: &[u8]) -> Result<Vec<u8>, BodyError> {
+    message(Protocol::V2, bytes).in_version_1(ConvertedHistograms::default().of_tenant(0))
 }
 
 /// A field that holds a string or a message.
@@ -63,13 +68,13 @@ fn version_1_gets_samples_histograms_exemplars_and_the_metadata_of_each_family()
         family(b"n_sum"),
     ];
     let two = everything_in_version_2();
-    assert_eq!(message(Protocol::V2, &two).in_version_1(), Ok(expected.concat()));
+    assert_eq!(in_version_1(&two), Ok(expected.concat()));
 }
 
 #[test]
 fn a_message_that_is_written_whole_stays_as_it_was() {
     let two = everything_in_version_2();
-    let one = message(Protocol::V2, &two).in_version_1().expect("it is well-formed");
+    let one = in_version_1(&two).expect("it is well-formed");
     for (protocol, bytes) in [(Protocol::V1, one), (Protocol::V2, two)] {
         assert_eq!(message(protocol, &bytes).part(ALL_ITEMS), Ok(bytes.clone()), "{protocol:?}");
     }
@@ -78,7 +83,7 @@ fn a_message_that_is_written_whole_stays_as_it_was() {
 #[test]
 fn two_parts_hold_each_point_once_wherever_they_meet() {
     let two = everything_in_version_2();
-    let one = message(Protocol::V2, &two).in_version_1().expect("it is well-formed");
+    let one = in_version_1(&two).expect("it is well-formed");
     for (protocol, bytes, items) in [(Protocol::V1, one, 6), (Protocol::V2, two, 4)] {
         let whole = message(protocol, &bytes);
         assert_eq!(whole.items(), Ok(items));
@@ -121,13 +126,13 @@ fn a_part_is_what_its_sender_would_have_written_for_those_samples() {
 fn a_long_symbol_that_is_named_again_and_again_meets_the_bound() {
     let series = field(5, &[&field(1, &[&[1, 1]]), &field(2, &[SAMPLE])]);
     let bytes = [field(4, &[]), field(4, &[&[b'a'; 10_000]]), series.repeat(100)].concat();
-    assert_eq!(message(Protocol::V2, &bytes).in_version_1(), Err(BodyError::LabelsTooLong));
+    assert_eq!(in_version_1(&bytes), Err(BodyError::LabelsTooLong));
 }
 
 #[test]
 fn references_that_lead_nowhere_are_errors() {
     let of = |references: &[u8]| [field(4, &[]), field(5, &[&field(1, &[references])])].concat();
-    let error = |bytes: Vec<u8>| message(Protocol::V2, &bytes).in_version_1().err();
+    let error = |bytes: Vec<u8>| in_version_1(&bytes).err();
     assert_eq!(error(of(&[0, 1])), Some(BodyError::NoSuchSymbol));
     assert_eq!(error(of(&[0])), Some(BodyError::OddReferences));
     assert_eq!(error(of(&[0; 2 * LABELS_MAX + 2])), Some(BodyError::TooManyLabels));
@@ -173,12 +178,75 @@ fn custom_buckets_become_classic_series_in_version_1_and_start_timestamps_stay_b
         series("t_count", None, 6.0, b""),
         field(1, &[&label("__name__", "up"), &field(2, &[SAMPLE]), &field(4, &[NATIVE])]),
     ];
-    assert_eq!(message(Protocol::V2, &request.concat()).in_version_1(), Ok(expected.concat()));
+    assert_eq!(in_version_1(&request.concat()), Ok(expected.concat()));
 }
 
 #[test]
 fn a_histogram_that_would_take_many_times_its_size_is_refused() {
     let histogram = field(3, &[b"\x20\x69", &field(12, &[&vec![0; 1 << 20]])]);
     let bytes = [field(4, &[]), field(5, &[&histogram])].concat();
-    assert_eq!(message(Protocol::V2, &bytes).in_version_1(), Err(BodyError::TooManySamples));
+    assert_eq!(in_version_1(&bytes), Err(BodyError::TooManySamples));
+}
+
+/// Returns a request of these series, in which the symbols 2 and 3 are `t` and `t_count`.
+fn request_of(series: &[(u8, &[u8])]) -> Vec<u8> {
+    let symbols = ["", "__name__", "t", "t_count"].map(|it| field(4, &[it.as_bytes()]));
+    let series = series.iter().map(|(name, point)| field(5, &[&field(1, &[&[1, *name]]), point]));
+    symbols.into_iter().chain(series).flatten().collect()
+}
+
+/// Returns a histogram with the one custom bound 0.5, and a count of 6.
+fn custom_at(time: u8) -> Vec<u8> {
+    field(3, &[b"\x08\x06\x20\x69\x78", &[time], &field(16, &[&0.5_f64.to_le_bytes()])])
+}
+
+/// Converts a request, and returns each series' label values and samples, with "!" for a stale marker.
+fn convert(histograms: TenantHistograms<'_>, series: &[(u8, &[u8])]) -> String {
+    let converted = message(Protocol::V2, &request_of(series)).in_version_1(histograms);
+    let mut words = Vec::new();
+    v1::walk(&converted.expect("it is well-formed"), &mut |series| {
+        let values = Vec::from_iter(series.labels().map(|it| String::from_utf8_lossy(it.1)));
+        let samples = series.samples().map(|it| match it.value.to_bits() {
+            STALE_MARKER => format!("@{}!", it.timestamp_ms),
+            _ => format!("@{}", it.timestamp_ms),
+        });
+        words.push(values.join(":") + &String::from_iter(samples));
+    })
+    .expect("it is well-formed");
+    words.join(" ")
+}
+
+#[test]
+fn the_marker_of_a_native_histogram_has_no_count_and_ends_the_classic_series_that_it_has_become() {
+    let mut known = ConvertedHistograms::default();
+    let marker = field(3, &[b"\x19", &STALE_MARKER.to_le_bytes(), b"\x78\x08"]);
+    convert(known.of_tenant(1), &[(2, &custom_at(7))]);
+    let ended = "t_bucket:0.5@8! t_bucket:+Inf@8! t_sum@8! t_count@8! t@8!";
+    assert_eq!(convert(known.of_tenant(1), &[(2, &marker)]), ended);
+    assert_eq!(convert(known.of_tenant(2), &[(2, &marker)]), "t@8!");
+}
+
+#[test]
+fn an_exemplar_that_travels_apart_from_its_custom_buckets_goes_to_its_bucket() {
+    let mut known = ConvertedHistograms::default();
+    convert(known.of_tenant(1), &[(2, &custom_at(7))]);
+    assert_eq!(convert(known.of_tenant(1), &[(2, &field(4, &[EXEMPLAR]))]), "t_bucket:+Inf");
+}
+
+#[test]
+fn of_two_forms_of_a_histogram_each_sample_is_written_once_and_again_at_a_retry() {
+    let (mut known, classic_at) =
+        (ConvertedHistograms::default(), |time| field(2, &[b"\x10", &[time]]));
+    let mut counts = |tenant, series: &[(u8, &[u8])]| {
+        let all = convert(known.of_tenant(tenant), series);
+        Vec::from_iter(all.split(' ').filter(|it| it.starts_with("t_count"))).join(" ")
+    };
+    assert_eq!(counts(1, &[(3, &classic_at(1)), (2, &custom_at(1))]), "t_count@1");
+    for _ in 0..2 {
+        assert_eq!(counts(1, &[(2, &custom_at(2))]), "t_count@2");
+        assert_eq!(counts(1, &[(3, &classic_at(2))]), "");
+    }
+    assert_eq!(counts(2, &[(3, &classic_at(2))]), "t_count@2");
+    // Either form may be turned off.
+    assert_eq!(counts(1, &[(3, &classic_at(3)), (2, &custom_at(4))]), "t_count@3 t_count@4");
 }

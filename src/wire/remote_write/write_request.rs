@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use twox_hash::XxHash3_128;
 
+use super::converted::{ConvertedHistograms, TenantHistograms};
 use super::encoding::{self, Decoder, Encoding};
 use super::error::BodyError;
 use super::protocol::Protocol;
@@ -218,10 +219,14 @@ impl WriteRequest {
     }
 
     /// Copies the request in remote write 1.0 and snappy.
-    pub fn in_version_1(&self, decoded_bytes_max: usize) -> Result<WriteRequest, BodyError> {
+    pub fn in_version_1(
+        &self,
+        decoded_bytes_max: usize,
+        histograms: TenantHistograms<'_>,
+    ) -> Result<WriteRequest, BodyError> {
         let bytes = encoding::decode(self.body(), decoded_bytes_max)?;
         let message = Message { protocol: self.protocol, bytes: &bytes, decoded_bytes_max };
-        let block = snappy::encode(&message.in_version_1()?)?;
+        let block = snappy::encode(&message.in_version_1(histograms)?)?;
         let head = head_for_block(&head_for_version_1(self.head()), Some(block.len()));
         Ok(WriteRequest { protocol: Protocol::V1, ..self.with_head_and_block(head, &block) })
     }
@@ -237,7 +242,7 @@ impl WriteRequest {
         let empty = self.emptied();
         match empty.protocol {
             Protocol::V1 => Ok(empty),
-            Protocol::V2 => empty.in_version_1(1),
+            Protocol::V2 => empty.in_version_1(1, ConvertedHistograms::default().of_tenant(0)),
         }
     }
 

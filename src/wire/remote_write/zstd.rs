@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_is_decoded_again_and_its_front_is_how_it_begins() {
+    fn what_is_encoded_is_decoded_again_and_its_prefix_is_how_it_begins() {
         for message in [0, 1, 255, 256, 65_791, 65_792, 131_072, 131_073, 700_000].map(message) {
             for frame in frames(&message) {
                 assert!(frame.starts_with(&MAGIC));

@@ -43,7 +43,7 @@ fn a_failover_is_seen_as_it_happens_and_that_the_node_is_gone_too() {
     browser.until(&format!("{PROMOTED} === 'alpha'"));
     let _light = stage.source("acme", "metrics", "beta", 10);
     browser.until("document.querySelectorAll('#groups tbody tr').length === 2");
-    browser.until_text("Nothing is missing");
+    browser.until_text("No loss is known");
     browser.until_text("% saved.");
     let row = browser.run("return document.querySelector('#groups tbody').innerText").to_string();
     assert!(!row.contains("lost in") && !row.contains("\\t0/"), "{row}");

@@ -31,7 +31,7 @@ pub fn document(groups: usize) -> Value {
     });
     let filled = json!({ "tenant": "shop", "group": "checkout", "name": "node / host9:9100", "scrapes": 36, "last": now_ms() });
     document["filled"] =
-        json!({ "text": "Only a standby had 36 scrapes, of 1 target.", "most": [filled] });
+        json!({ "text": "A standby has filled in 36 scrapes, of 1 target.", "most": [filled] });
     if groups > 1 {
         document["missing"] =
             mark("missing", "Up to 184,000 samples are missing, and more are being lost");

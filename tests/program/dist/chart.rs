@@ -1,7 +1,7 @@
 //! The Helm chart: with its defaults it is the manifest beside it, and with other values the program takes
 //! its configuration too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
@@ -268,6 +268,10 @@ fn a_value_that_would_stop_the_pod_fails_the_installation() {
             "proxyConnectHeader can't refer to a Secret",
         ),
         ("remoteWrite[0].sigv4.accessKey.name=aws", "accessKey can't refer to a Secret"),
+        ("config.hold_windw=1m", "config.hold_windw is no key"),
+        ("config.remote=storage:8428", "config.remote must begin with http://"),
+        ("remoteWrite[0].url=storage:8428/w", "remoteWrite[0].url must begin with http://"),
+        ("remoteWrite[0].oauth2.tokenUrl=login/token", "tokenUrl must begin with http://"),
         ("holdMemory=1.5GiB", "holdMemory 1.5GiB is above resources.limits.memory 1Gi"),
         ("resources.limits.memory=520M", "is above"),
         ("config.hold_memory=2G", "is above"),
@@ -326,6 +330,56 @@ fn pods_get_their_place_priority_name_and_image() {
         json!({ "podSelector": {} }),
         "its own namespace, whichever that is"
     );
+}
+
+#[test]
+fn the_chart_knows_each_key_of_the_program_and_no_other() {
+    let (_, text) = helm(&["template", "highlander"], &["config.none=1"]);
+    let listed = text.split("There are: ").nth(1).and_then(|it| it.lines().next()).expect(&text);
+    let page = read("docs/configuration.md");
+    let of_flags =
+        page.lines().filter(|it| it.starts_with("| `-")).filter_map(|it| it.split('|').nth(2));
+    let keys = of_flags.map(|it| it.trim().trim_matches('`')).filter(|it| !it.is_empty());
+    assert_eq!(
+        BTreeSet::from_iter(listed.split(", ")),
+        keys.chain(["remote_write", "sources"]).collect()
+    );
+}
+
+#[test]
+fn the_operators_references_and_the_usual_values_of_charts_are_taken() {
+    let stanza = json!([{
+        "url": "https://a/w",
+        "tlsConfig": { "ca": {}, "cert": {}, "insecureSkipVerify": true },
+        "oauth2": {
+            "clientId": { "configMap": { "name": "login", "key": "id" } },
+            "clientSecret": { "name": "login", "key": "secret" },
+            "tokenUrl": "http://login/token",
+        },
+    }]);
+    let values = [
+        "commonLabels.team=a,service.annotations.lb=inner,service.labels.own=b",
+        "podSecurityContext.runAsUser=1000,securityContext.readOnlyRootFilesystem=false",
+        "prometheusRule.enabled=true,prometheusRule.runbookUrl=https://wiki/run,config.logLevel=debug",
+    ];
+    let (is_good, text) =
+        helm(&["template", "highlander", "--set-json", &format!("remoteWrite={stanza}")], &values);
+    assert!(is_good && text.contains("runbook_url: https://wiki/run#highlanderdown"), "{text}");
+    let all = Vec::from_iter(documents(&text).into_iter().filter(Value::is_object));
+    assert!(all.iter().all(|it| it["metadata"]["labels"]["team"] == "a"));
+    let (service, pod) = (&one_of(&all, "Service", "highlander")["metadata"], pod_of(&all));
+    assert_eq!(
+        json!([
+            service["annotations"]["lb"],
+            service["labels"]["own"],
+            pod["securityContext"]["runAsUser"],
+            pod["securityContext"]["runAsNonRoot"],
+            pod["containers"][0]["securityContext"]["readOnlyRootFilesystem"],
+        ]),
+        json!(["inner", "b", 1000, true, false])
+    );
+    let (code, output) = Pod::new(&all, "chart-references", &key()).check();
+    assert_eq!(code, Some(0), "{output}");
 }
 
 #[test]

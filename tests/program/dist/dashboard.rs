@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::dist::{metrics, promtool, read, scratch, shown, words};
 
 const ROWS: &[&str] = &[
+    "Is all well?",
     "In and out",
     "Who is promoted",
     "Hand-overs and their cost",

@@ -56,11 +56,12 @@ impl Pod {
         let text = text.replace("/var/lib/highlander", &folder.to_string_lossy());
         let text = text.replace("/etc/highlander-secrets", &folder.to_string_lossy());
         fs::write(&file, text).expect("a new file");
-        // Each key of a Secret holds its own name.
+        // Each key of a Secret or ConfigMap holds its own name.
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
         let volumes = list(&set["spec"]["template"]["spec"]["volumes"]);
         for source in volumes.iter().flat_map(|it| list(&it["projected"]["sources"])) {
-            let item = |name: &str| source["secret"]["items"][0][name].as_str().expect("a text");
+            let source = source.get("secret").unwrap_or(&source["configMap"]);
+            let item = |name: &str| source["items"][0][name].as_str().expect("a text");
             fs::write(folder.join(item("path")), item("key")).expect("a new file");
         }
         let args = container(set)["args"].as_array().expect("a list").iter();
@@ -86,10 +87,8 @@ impl Pod {
     fn in_image(&self, mut command: Command) -> Command {
         let (image, none) = (read("dist/Dockerfile"), self.file.with_file_name("no-certificates"));
         let bundle = "/etc/ssl/certs/ca-certificates.crt";
-        let is_copied = image
-            .rsplit("\nFROM ")
-            .next()
-            .is_some_and(|it| it.contains(&format!("{bundle} {bundle}\n")));
+        let is_copied =
+            image.rsplit("\nFROM ").next().is_some_and(|it| it.contains(&format!(" {bundle}\n")));
         fs::create_dir_all(&none).expect("a new folder");
         command
             .env("SSL_CERT_FILE", if is_copied { bundle } else { "/dev/null" })
@@ -216,7 +215,7 @@ fn a_pod_has_no_rights_a_key_and_time_to_end() {
     let image = read("dist/Dockerfile");
     assert!(image.contains(&format!("\nUSER {user}:{user}\n")));
     let name = concat!("highlander:", env!("CARGO_PKG_VERSION"));
-    assert!(container(&set)["image"] == name && image.contains(&format!(" -t {name} ")), "{name}");
+    assert_eq!(container(&set)["image"], name);
     let rights = &container(&set)["securityContext"];
     assert_eq!(rights["readOnlyRootFilesystem"], true);
     assert_eq!(rights["allowPrivilegeEscalation"], false);

@@ -98,7 +98,7 @@ fn each_alert_is_explained_and_nothing_else_is() {
         runbook.lines().filter_map(|line| line.strip_prefix("## ")).collect();
     assert_eq!(alerts(&rules), explained);
     for alert in explained {
-        let place = format!("runbook: RUNBOOK.md#{}\n", alert.to_lowercase());
+        let place = format!("runbook_url: RUNBOOK.md#{}\n", alert.to_lowercase());
         assert!(rules.contains(&place), "{alert}");
     }
 }
@@ -133,6 +133,7 @@ fn alerts_and_pages_name_metrics_that_there_are() {
         "highlander_weight",
         "highlander_fuzz",
         "highlander_",
+        "highlander_VERSION_ARCH",
     ];
     let is_unknown = |it: &&&str| !shown.contains(**it) && !others.contains(*it);
     let unknown: Vec<_> = asked.iter().filter(is_unknown).collect();

@@ -227,7 +227,7 @@ fn it_speaks_tls() {
 }
 
 #[test]
-fn sources_are_told_apart() {
+fn sources_are_distinguished() {
     let place = Place::new("sources");
     let sink = Sink::taking(Duration::from_millis(5));
     let plan = Plan {

@@ -247,7 +247,7 @@ fn a_user_is_no_fault_while_logins_are_off() {
 }
 
 #[test]
-fn a_certificate_with_a_name_is_told_to_be_refused_once_logins_are_on() {
+fn a_certificate_with_a_name_is_reported_as_refused_once_logins_are_on() {
     let (server, files) = Server::start_with_tls("named");
     let clock = Clock::start();
     let pair = |name| (files.certificate(name), files.key(name));

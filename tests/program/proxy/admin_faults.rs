@@ -88,7 +88,7 @@ fn a_hand_over_that_does_not_end_is_named_and_the_node_is_not_ready_until_it_doe
 }
 
 #[test]
-fn sources_that_are_told_503_are_named_with_the_limit_that_they_met() {
+fn sources_that_get_503_are_named_with_the_limit_that_they_met() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin_and(&endpoint, |cli| {
         (cli.max_groups, cli.max_sources) = (Some("1".into()), Some("2".into()));

@@ -7,7 +7,7 @@ use highlander::wire::remote_write::protocol::Protocol;
 
 use crate::proxy::admin::*;
 use crate::proxy::cluster::{ask, node, ports};
-use crate::proxy::fan::{always, config, no_write, opaque, quick, stanza};
+use crate::proxy::fan::{always, config, no_write, packed, quick, stanza};
 use crate::proxy::handover::{await_hand_overs, now_ms, write};
 use crate::proxy::storage::{request, scrape};
 use crate::support::*;
@@ -102,8 +102,8 @@ fn answers_of_each_endpoint_are_counted_with_a_queue_and_without() {
     ];
     let proxy = Proxy::run(config("epoll", &stanzas, |cli| cli.admin = Some("127.0.0.1:0".into())));
     let mut client = proxy.connect();
-    assert_eq!(client.ask(&opaque(b"one")).status, 200);
-    assert_eq!(client.ask(&opaque(b"two")).status, 200);
+    assert_eq!(client.ask(&packed(b"one")).status, 200);
+    assert_eq!(client.ask(&packed(b"two")).status, 200);
     assert_eq!(client.ask(&no_write(b"x")).status, 200, "it goes to the first alone");
     let answers = |metrics: &str, endpoint: &str, code: &str| {
         let labels = format!("{{endpoint=\"{endpoint}\",code=\"{code}\"}}");

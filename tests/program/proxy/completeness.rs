@@ -26,7 +26,7 @@ pub fn await_status(proxy: &Proxy, mut is_so: impl FnMut(&Value) -> bool) -> Val
 }
 
 /// A scrape of targets of the job `node`, each with its `up`, and with one more series if that is 1.
-fn of_targets(targets: &[(&str, f64)], timestamp_ms: i64) -> Vec<u8> {
+pub fn of_targets(targets: &[(&str, f64)], timestamp_ms: i64) -> Vec<u8> {
     let mut message = WriteRequestBuilder::new();
     for (instance, up) in targets {
         for name in ["up", "load"].into_iter().take(1 + *up as usize) {
@@ -44,7 +44,7 @@ fn patient(cli: &mut Cli) {
 }
 
 #[test]
-fn refused_samples_are_listed_with_group_times_number_words_and_examples() {
+fn refused_samples_are_listed_with_group_times_number_message_and_examples() {
     let cases = [
         (Way::Direct, "series", 400, "rejected"),
         (Way::Direct, "off", 400, "rejected"),
@@ -306,7 +306,7 @@ fn a_trial_stores_nothing_and_counts_samples_and_the_scrapes_that_only_a_standby
         round += 1;
         it["filled"]["most"][0]["name"] == "node / h9" && it["samples"]["stored"] == 200
     });
-    assert_eq!(status["filled"]["text"], "Only a standby had 1 scrape, of 1 target.");
+    assert_eq!(status["filled"]["text"], "A standby has filled in 1 scrape, of 1 target.");
     let counted = status["samples"]["text"].as_str().unwrap_or_default();
     let saved = status["samples"]["saved"].as_f64().unwrap_or_default();
     // The standby's last scrape may still wait.
@@ -316,9 +316,11 @@ fn a_trial_stores_nothing_and_counts_samples_and_the_scrapes_that_only_a_standby
     );
     assert_eq!(
         (&status["trial"], &status["missing"]["text"]),
-        (&json!(true), &json!("Nothing is missing"))
+        (&json!(true), &json!("No loss is known"))
     );
     assert_eq!(proxy.connect().ask(&push(9, b"no remote write")).status, 415);
+    let not_snappy = remote_write("a", 5, "prometheus.WriteRequest", b"not snappy");
+    assert_eq!(proxy.connect().ask(&not_snappy).status, 400);
     assert!(endpoint.got().is_empty() && status["wrong"] == json!([]), "{status:#}");
 }
 
@@ -379,9 +381,9 @@ fn senders_to_two_databases_or_workspaces_are_not_merged_unseen() {
             .map(|(name, url)| (*name, url, proxy.connect()))
             .collect::<Vec<_>>();
         let status = await_status(&proxy, |it| {
+            let body = scrape(&["one"], now_ms());
             for (name, url, client) in &mut senders {
-                let mut push =
-                    request(name, u64::from(*name == "a"), "", &scrape(&["one"], now_ms()));
+                let mut push = request(name, u64::from(*name == "a"), "", &body);
                 push.splice("POST ".len().."POST /api/v1/write?".len(), url.bytes());
                 assert_eq!(client.ask(&push).status, 204);
             }

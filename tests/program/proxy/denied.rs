@@ -373,7 +373,7 @@ fn an_operator_skips_one_or_all_requests_of_a_source_that_is_set_aside() {
     let (code, said) = rig.ctl(&["skip"]);
     assert!(code == Some(1) && said.contains("set aside: 'bad'"), "{said}");
     let (code, said) = rig.ctl(&["skip", "--source", "bad"]);
-    assert!(code == Some(0) && said.contains("1 samples of 1 series"), "{said}");
+    assert!(code == Some(0) && said.contains("1 sample of 1 series"), "{said}");
     let advised: Vec<&str> =
         wrong.split("highlander ctl ").last().expect("a text").split(' ').collect();
     let (code, said) = rig.ctl(&advised);

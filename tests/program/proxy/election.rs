@@ -89,7 +89,7 @@ fn with_identity_by_connection_one_connection_is_one_source() {
 }
 
 #[test]
-fn sources_are_told_apart_by_name_and_each_group_promotes_its_own() {
+fn sources_are_distinguished_by_name_and_each_group_promotes_its_own() {
     on_both_drivers(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
@@ -148,7 +148,7 @@ fn half_a_request_promotes_no_source() {
 }
 
 #[test]
-fn a_lost_source_is_replaced_by_the_heaviest_live_standby_without_waiting_for_its_push() {
+fn a_lost_source_is_replaced_by_the_live_standby_of_highest_weight_without_waiting_for_its_push() {
     on_both_drivers(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {

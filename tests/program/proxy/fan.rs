@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use highlander::cli::Cli;
 use highlander::config::Config;
 use highlander::runtime::metrics::Counter;
+use highlander::wire::remote_write::protobuf::put_varint;
 use highlander::wire::remote_write::protocol::Protocol;
 
 use crate::proxy::cluster::{ask, node, ports};
@@ -71,6 +72,27 @@ pub fn opaque(body: &[u8]) -> Vec<u8> {
     remote_write("a", 5, "prometheus.WriteRequest", body)
 }
 
+/// Begins the message of a [`packed`] request, and makes it invalid as protobuf.
+const PACKED: &[u8] = b"\x07packed";
+
+/// Like [`opaque`], with the body in a snappy block, as a queue wants it.
+pub fn packed(body: &[u8]) -> Vec<u8> {
+    opaque(&in_block(body))
+}
+
+/// Returns a block of one literal, so that its size does not depend on its content.
+pub fn in_block(body: &[u8]) -> Vec<u8> {
+    let (mut block, bytes) = (Vec::new(), (PACKED.len() + body.len()) as u32);
+    put_varint(&mut block, bytes.into());
+    [&block, &[63 << 2][..], &(bytes - 1).to_le_bytes(), PACKED, body].concat()
+}
+
+/// Returns what was given to [`packed`], and any other body as it is.
+pub fn unpacked(body: Vec<u8>) -> Vec<u8> {
+    let start = find(&body[..body.len().min(20)], PACKED).map_or(0, |it| it + PACKED.len());
+    body[start..].to_vec()
+}
+
 /// A request of the same source that is no remote write.
 pub fn no_write(body: &[u8]) -> Vec<u8> {
     let (request, lines) = (opaque(body), b"Content-Encoding: snappy\r\nContent-Type: ");
@@ -94,7 +116,7 @@ pub fn always(status: usize) -> Endpoint {
 }
 
 pub fn bodies(endpoint: &Endpoint) -> Vec<Vec<u8>> {
-    endpoint.got().into_iter().map(|got| got.body).collect()
+    endpoint.got().into_iter().map(|got| unpacked(got.body)).collect()
 }
 
 #[test]

@@ -223,7 +223,7 @@ fn a_body_that_cannot_be_read_is_sent_as_it_is_live_and_in_a_hand_over() {
 }
 
 #[test]
-fn a_standby_is_told_to_come_again_when_there_is_no_room_and_the_promoted_one_goes_on() {
+fn a_standby_gets_503_when_there_is_no_room_and_the_promoted_one_goes_on() {
     on_both_drivers(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {

@@ -211,7 +211,7 @@ fn an_alert_that_the_next_promoted_source_does_not_have_gets_a_stale_marker() {
 }
 
 #[test]
-fn a_source_of_version_2_of_which_a_part_goes_is_told_the_counts_of_the_whole() {
+fn a_source_of_version_2_of_which_a_part_goes_gets_the_counts_of_the_whole() {
     let mut pair = Pair::start("series");
     for round in 0..3 {
         (0..2).for_each(|replica| pair.push(replica, round, &[("work", 1.0), ("up", 1.0)]));
@@ -292,6 +292,37 @@ fn exemplars_in_a_request_of_their_own_go_with_the_samples_of_their_source() {
     let exemplars = || pair.messages().into_iter().filter(has_exemplars).collect::<Vec<_>>();
     until("the standby's exemplar is sent", || exemplars().last() == due.last());
     assert_eq!(exemplars(), due);
+}
+
+#[test]
+fn one_failed_scrape_is_no_fault_and_counters_of_each_replica_are_a_note() {
+    let mut pair = Pair::start("series");
+    pair.play(0, |pair, round| {
+        for replica in 0..2 {
+            let total = (round + 5000 * replica as i64) as f64;
+            match (replica, round) {
+                (0, 10 | 11) => {
+                    let ended = [("own_total", STALE), ("work", STALE), ("more", STALE)];
+                    pair.push(
+                        0,
+                        round,
+                        &[&ended[..if round == 10 { 3 } else { 0 }], &[("up", 0.0)]].concat(),
+                    );
+                }
+                _ => pair.push(
+                    replica,
+                    round,
+                    &[("own_total", total), ("work", 1.0), ("more", 1.0), ("up", 1.0)],
+                ),
+            }
+        }
+        let status: serde_json::Value = serde_json::from_str(&pair.page("/status")).expect("JSON");
+        assert!(
+            !pair.page("/metrics").contains("highlander_faults{kind=\"odd_replica\"} 1"),
+            "{status:#}"
+        );
+        round >= 24 && status["notes"][0].to_string().contains("own_total")
+    });
 }
 
 #[test]

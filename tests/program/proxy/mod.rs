@@ -34,6 +34,7 @@ mod reload_load;
 mod replicas;
 mod requests;
 mod shards;
+mod signals;
 mod slow_disk;
 mod source_access;
 mod stop;

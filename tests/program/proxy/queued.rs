@@ -53,7 +53,7 @@ impl Folder {
     }
 
     fn bodies(&self, place: usize) -> Vec<Vec<u8>> {
-        self.records(place).into_iter().map(|(_, body)| body).collect()
+        self.records(place).into_iter().map(|(_, body)| unpacked(body)).collect()
     }
 }
 
@@ -89,9 +89,9 @@ fn requests_queued_for_all_endpoints_are_accepted_and_there_after_the_shutdown()
             let mut client = proxy.connect();
             for number in 0..10_u8 {
                 let body = [&[start, number][..], &body(usize::from(number) * 9000)].concat();
-                let answer = client.ask(&opaque(&body));
+                let answer = client.ask(&packed(&body));
                 assert_eq!(answer.undated(), "HTTP/1.1 204 No Content\r\n\r\n");
-                sent.push(body);
+                sent.push(in_block(&body));
             }
             assert_eq!(proxy.count(Counter::QueueStored), 20);
             assert_eq!(proxy.count(Counter::Forwarded), 10);
@@ -111,7 +111,7 @@ fn requests_queued_for_all_endpoints_are_accepted_and_there_after_the_shutdown()
 }
 
 #[test]
-fn version_2_is_told_what_was_written_and_what_is_no_remote_write_is_not_queued() {
+fn version_2_gets_the_written_counts_and_what_is_no_remote_write_is_not_queued() {
     on_both_drivers(|driver| {
         let (folder, nowhere) = (Folder::new(), Endpoint::nowhere());
         let proxy = Proxy::run(queued(driver, &[&nowhere], &folder, &[0], |_| {}));
@@ -129,10 +129,26 @@ fn version_2_is_told_what_was_written_and_what_is_no_remote_write_is_not_queued(
         for _ in 0..2 {
             assert_eq!(client.ask(&no_write(&body(100_000))).status, 415);
         }
-        assert_eq!(client.ask(&opaque(b"last")).status, 204);
+        assert_eq!(client.ask(&packed(b"last")).status, 204);
         proxy.running.stop();
         assert_eq!(folder.records(0).len(), 2);
     });
+}
+
+#[test]
+fn a_body_that_is_not_snappy_gets_400_and_is_not_queued() {
+    for merge in ["series", "off"] {
+        let (folder, nowhere) = (Folder::new(), Endpoint::nowhere());
+        let change = |cli: &mut Cli| cli.merge = Some(merge.into());
+        let proxy = Proxy::run(queued("auto", &[&nowhere], &folder, &[0], change));
+        let (mut client, cut) = (proxy.connect(), &in_block(b"cut short")[..20]);
+        for body in [&b"not snappy"[..], b"\xff\xff\xff\xff\x07", b"\x28\xb5\x2f\xfdzstd", cut] {
+            assert_eq!(client.ask(&opaque(body)).status, 400, "{merge}: {body:?}");
+        }
+        assert_eq!(client.ask(&packed(b"whole")).status, 204);
+        proxy.running.stop();
+        assert_eq!(folder.bodies(0), [b"whole"]);
+    }
 }
 
 #[test]
@@ -144,15 +160,15 @@ fn a_queued_request_is_not_stored_again_while_another_endpoint_fails() {
         let proxy = Proxy::run(queued(driver, &[&direct, &nowhere], &folder, &[1], |_| {}));
         let mut client = proxy.connect();
         for _ in 0..20 {
-            assert_eq!(client.ask(&opaque(b"again")).status, 503);
+            assert_eq!(client.ask(&packed(b"again")).status, 503);
         }
         assert_eq!(proxy.count(Counter::QueueStored), 1);
         assert_eq!(proxy.count(Counter::QueueDuplicates), 19);
         STATUS.store(204, Ordering::Relaxed);
-        assert_eq!(client.ask(&opaque(b"again")).status, 204);
+        assert_eq!(client.ask(&packed(b"again")).status, 204);
         // An acknowledged body may come once more, such as metadata.
-        assert_eq!(client.ask(&opaque(b"other")).status, 204);
-        assert_eq!(client.ask(&opaque(b"again")).status, 204);
+        assert_eq!(client.ask(&packed(b"other")).status, 204);
+        assert_eq!(client.ask(&packed(b"again")).status, 204);
         proxy.running.stop();
         assert_eq!(folder.bodies(1), [b"again", b"other", b"again"]);
         assert_eq!(bodies(&direct).len(), 23);
@@ -168,11 +184,11 @@ fn a_request_that_a_balancer_numbers_anew_at_each_try_is_recognised() {
         let proxy = Proxy::run(queued(driver, &[&direct, &nowhere], &folder, &[1], |_| {}));
         let mut client = proxy.connect();
         for number in 0..20 {
-            let request = with_line(&opaque(b"again"), &format!("X-Request-Id: {number}"));
+            let request = with_line(&packed(b"again"), &format!("X-Request-Id: {number}"));
             assert_eq!(client.ask(&request).status, 503);
         }
         for tenant in 0..2 {
-            let request = with_line(&opaque(b"again"), &format!("THANOS-TENANT: {tenant}"));
+            let request = with_line(&packed(b"again"), &format!("THANOS-TENANT: {tenant}"));
             assert_eq!(client.ask(&request).status, 503);
         }
         assert_eq!(proxy.count(Counter::QueueStored), 3);
@@ -198,7 +214,7 @@ fn a_full_queue_is_a_503_and_the_other_endpoints_get_the_request() {
         let proxy = Proxy::run(config);
         let mut client = proxy.connect();
         let answers: Vec<Answer> = (0..20_u8)
-            .map(|number| client.ask(&opaque(&[&[number], &body(9000)[..]].concat())))
+            .map(|number| client.ask(&packed(&[&[number], &body(9000)[..]].concat())))
             .collect();
         let taken = answers.iter().filter(|answer| answer.status == 200).count();
         assert!((5..12).contains(&taken), "{taken}");
@@ -224,7 +240,7 @@ fn many_connections_wait_for_one_sync() {
                 scope.spawn(move || {
                     let mut client = proxy.connect();
                     for number in 0..20_u8 {
-                        let answer = client.ask(&opaque(&[shard, number, 0, 0]));
+                        let answer = client.ask(&packed(&[shard, number, 0, 0]));
                         assert_eq!(answer.status, 204);
                     }
                 });
@@ -288,7 +304,7 @@ fn a_busy_core_still_ticks_its_ledgers() {
         while proxy.count(Counter::DeliveredDropped) == 0 {
             assert!(Instant::now() < deadline, "the lone source is read for ever");
             // The queue reports each of these requests as stored.
-            let answer = client.ask(&opaque(&number.to_le_bytes()));
+            let answer = client.ask(&packed(&number.to_le_bytes()));
             assert_eq!(answer.status, 204);
             number += 1;
         }
@@ -307,9 +323,9 @@ fn a_request_too_large_for_a_queue_does_not_stop_a_hand_over() {
         let proxy = Proxy::run(config);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
         assert_eq!(a.ask(&write("a", 5, Protocol::V1, now_ms() - 60_000, 1.0)).status, 204);
-        let large = remote_write("b", 1, "prometheus.WriteRequest", &body(40_000));
+        let large = remote_write("b", 1, "prometheus.WriteRequest", &in_block(&body(40_000)));
         assert_eq!(b.ask(&large).status, 204, "it is kept for a hand-over");
-        let large = remote_write("a", 5, "prometheus.WriteRequest", &body(40_001));
+        let large = remote_write("a", 5, "prometheus.WriteRequest", &in_block(&body(40_001)));
         let answer = a.ask(&large);
         let text = String::from_utf8_lossy(&answer.body).into_owned();
         assert!(answer.status == 413 && text.contains("whole queue of an endpoint"), "{text}");

@@ -152,7 +152,7 @@ fn redirects_without_end_are_given_up() {
 }
 
 #[test]
-fn an_endpoints_refusal_is_named_in_its_own_words() {
+fn an_endpoints_refusal_is_named_with_its_error_message() {
     let strict = Endpoint::start(|_| {
         b"HTTP/1.1 400 Bad\r\nTransfer-Encoding: chunked\r\n\r\nc\r\nout of order\r\n0\r\n\r\n"
             .to_vec()

@@ -265,7 +265,7 @@ fn a_source_hears_of_one_endpoints_pause_though_another_has_failed_worse() {
 }
 
 #[test]
-fn an_endpoints_words_are_told_when_its_body_comes_later_than_its_head() {
+fn an_endpoints_error_message_is_reported_when_its_body_comes_later_than_its_head() {
     let late = [
         ("Content-Length: 10", "late words"),
         ("Transfer-Encoding: chunked", "a\r\nlate words\r\n0\r\n\r\n"),
@@ -288,7 +288,7 @@ fn an_endpoints_words_are_told_when_its_body_comes_later_than_its_head() {
 }
 
 #[test]
-fn an_answer_whose_body_is_later_than_the_wait_for_its_words_reaches_the_source_whole() {
+fn an_answer_whose_body_is_later_than_the_wait_for_its_error_message_reaches_the_source_whole() {
     on_both_drivers(|driver| {
         let endpoint = Endpoint::raw(|mut stream, connection| {
             read_request(&mut stream, &mut Vec::new(), connection);
@@ -304,7 +304,7 @@ fn an_answer_whose_body_is_later_than_the_wait_for_its_words_reaches_the_source_
 }
 
 #[test]
-fn an_operator_skips_the_request_that_blocks_a_queue_and_is_told_what_it_held() {
+fn an_operator_skips_the_request_that_blocks_a_queue_and_learns_what_it_held() {
     let refusals: [fn() -> Verdict; 2] = [
         || Verdict::refuse(500, "can't store that"),
         || {

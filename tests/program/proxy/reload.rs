@@ -17,7 +17,7 @@ use crate::authority::{Authority, Secure};
 use crate::proxy::actions::command;
 use crate::proxy::admin::{admin, get, text, value};
 use crate::proxy::cluster;
-use crate::proxy::fan::{bodies, no_write, opaque, quick};
+use crate::proxy::fan::{bodies, no_write, opaque, packed, quick, unpacked};
 use crate::proxy::handover::{await_hand_overs, now_ms, stored, write};
 use crate::proxy::storage::{Storage, Verdict, names, request, scrape};
 use crate::support::*;
@@ -216,10 +216,10 @@ fn a_bad_file_leaves_the_old_configuration_whole_and_every_fault_is_said() {
     let (code, message) = command(&place, &["ctl", "reload"]);
     assert!(code == Some(0) && message == "--max-body changed\n", "{code:?} {message}");
     assert_eq!(client.ask(&opaque(b"1234")).status, 204);
-    assert_eq!(client.ask(&opaque(b"12345")).status, 413);
     assert_eq!(rig.metric("highlander_config_last_reload_successful"), Some(1.0));
     assert!(rig.metric("highlander_config_last_reload_success_timestamp_seconds") > began);
     assert_eq!(rig.status()["wrong"], serde_json::json!([]));
+    assert_eq!(client.ask(&opaque(b"12345")).status, 413);
     // Only a POST reloads, and the path has no parts below it.
     assert_eq!(get(&mut admin(&rig.proxy), "/-/reload").status, 405);
     let request = b"POST /-/reload?group=g HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n";
@@ -509,30 +509,30 @@ fn a_queue_is_opened_and_kept_and_what_was_kept_is_sent_when_it_is_back() {
         let alone = remote_write(&[("a", &one, "", &[])]);
         let rig = Rig::start(driver, &alone, |_| {});
         let mut client = rig.proxy.connect();
-        assert_eq!(client.ask(&opaque(b"0")).status, 204);
+        assert_eq!(client.ask(&packed(b"0")).status, 204);
         let keep = queued("keep");
         rig.reload(&with_queue(&one, &two, "", &keep)).expect("a queue is opened");
-        assert_eq!(client.ask(&opaque(b"1")).status, 204);
+        assert_eq!(client.ask(&packed(b"1")).status, 204);
         until("it is sent", || bodies(&two) == [b"1"]);
         STATUS.store(503, Ordering::Relaxed);
-        assert_eq!(client.ask(&opaque(b"2")).status, 204);
-        assert_eq!(client.ask(&opaque(b"3")).status, 204);
+        assert_eq!(client.ask(&packed(b"2")).status, 204);
+        assert_eq!(client.ask(&packed(b"3")).status, 204);
         // The sender switches to the new endpoint, and sends the failed requests there.
         rig.reload(&with_queue(&one, &three, "/x", &keep)).expect("it has moved");
         until("it is sent where it is now", || bodies(&three) == [b"2", b"3"]);
         assert!(heads(&three)[0].starts_with("POST /x HTTP/1.1\r\n"));
         rig.reload(&with_queue(&one, &two, "", &keep)).expect("and back");
-        assert_eq!(client.ask(&opaque(b"4")).status, 204);
+        assert_eq!(client.ask(&packed(b"4")).status, 204);
         let message = rig.reload(&alone).expect("it is removed");
         assert_eq!(message, "endpoint 'b' removed, what is in its queue stays there");
         closed(&rig);
-        assert_eq!(client.ask(&opaque(b"5")).status, 204);
+        assert_eq!(client.ask(&packed(b"5")).status, 204);
         let tried = bodies(&two).len();
         STATUS.store(204, Ordering::Relaxed);
         thread::sleep(Duration::from_millis(200));
         assert_eq!(bodies(&two).len(), tried, "nothing of it is sent");
         rig.reload(&with_queue(&one, &two, "", &keep)).expect("it is opened again");
-        assert_eq!(client.ask(&opaque(b"6")).status, 204);
+        assert_eq!(client.ask(&packed(b"6")).status, 204);
         until("what was kept is sent", || bodies(&two)[tried..] == [b"4", b"6"]);
         // No request may overtake those in a queue.
         let faults = rig.reload(&remote_write(&[("a", &one, "", &[]), ("b", &two, "", &[])]));
@@ -569,10 +569,10 @@ fn a_queue_that_drains_is_sent_to_its_end_and_may_come_back_before() {
         let (alone, drain) = (remote_write(&[("a", &one, "", &[])]), queued("drain"));
         let rig = Rig::start(driver, &with_queue(&one, &two, "", &drain), |_| {});
         let mut client = rig.proxy.connect();
-        assert_eq!(client.ask(&opaque(b"1")).status, 204);
+        assert_eq!(client.ask(&packed(b"1")).status, 204);
         let message = rig.reload(&alone).expect("it is removed");
         assert_eq!(message, "endpoint 'b' removed, what is in its queue is still sent");
-        assert_eq!(client.ask(&opaque(b"2")).status, 204, "that one does not get");
+        assert_eq!(client.ask(&packed(b"2")).status, 204, "that one does not get");
         let leaving = rig.status()["endpoints"][1].clone();
         assert_eq!((&leaving["name"], &leaving["removed"]), (&"b".into(), &true.into()));
         // Changed like this, the endpoint would overtake queued requests, or share their folder.
@@ -589,13 +589,13 @@ fn a_queue_that_drains_is_sent_to_its_end_and_may_come_back_before() {
             assert!(faults.len() == 1 && faults[0].contains(part), "{faults:?}");
         }
         rig.reload(&with_queue(&one, &two, "/x", &drain)).expect("it is back");
-        assert_eq!(client.ask(&opaque(b"3")).status, 204);
+        assert_eq!(client.ask(&packed(b"3")).status, 204);
         rig.reload(&alone).expect("it is removed once more");
         thread::sleep(Duration::from_millis(300));
         STATUS.store(204, Ordering::Relaxed);
         closed(&rig);
         let got = two.got();
-        let mut sent: Vec<Vec<u8>> = got.iter().map(|got| got.body.clone()).collect();
+        let mut sent: Vec<Vec<u8>> = got.iter().map(|got| unpacked(got.body.clone())).collect();
         sent.dedup();
         assert_eq!(sent, [b"1", b"3"], "in order");
         assert!(got[got.len() - 1].head.starts_with("POST /x HTTP/1.1\r\n"));

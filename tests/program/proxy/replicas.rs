@@ -15,6 +15,7 @@ use highlander::wire::remote_write::{encoding, snappy};
 
 use crate::authority::Authority;
 use crate::proxy::admin::{admin, get, text};
+use crate::proxy::cluster;
 use crate::proxy::handover::{await_hand_overs, now_ms, samples};
 use crate::proxy::reload::{Rig, remote_write};
 use crate::support::*;
@@ -220,7 +221,7 @@ fn what_a_standby_sends_again_on_another_connection_goes_out_once() {
 }
 
 #[test]
-fn replicas_that_share_a_user_and_an_address_are_told_apart_by_their_label() {
+fn replicas_that_share_a_user_and_an_address_are_distinguished_by_their_label() {
     let (endpoint, folder) = (Endpoint::storage(), Authority::new());
     let hash = bcrypt::hash("secret", 4).expect("a hash");
     let web = folder.file("web.yml", &format!("basic_auth_users:\n  ann: {hash}\n"));
@@ -243,7 +244,7 @@ fn replicas_that_share_a_user_and_an_address_are_told_apart_by_their_label() {
 }
 
 #[test]
-fn metadata_alone_is_no_source_and_goes_on_with_the_samples_before_it() {
+fn metadata_alone_is_no_source_and_is_forwarded_whoever_has_used_its_connection() {
     let endpoint = Endpoint::storage();
     let proxy = Proxy::run(config("auto", &endpoint));
     // A counter of the name `up`, as a Prometheus tells it once a minute.
@@ -253,15 +254,17 @@ fn metadata_alone_is_no_source_and_goes_on_with_the_samples_before_it() {
     assert_eq!(endpoint.got().len(), 0, "nothing tells whose it is");
     let start = now_ms() - 10_000;
     assert_eq!(one.ask(&write(Protocol::V1, &["k8s-0"], start)).status, 204);
-    for mut connection in [one, proxy.connect()] {
+    let mut standby = proxy.connect();
+    assert_eq!(standby.ask(&write(Protocol::V1, &["k8s-1"], start + 1)).status, 204);
+    for mut connection in [one, standby, proxy.connect()] {
         assert_eq!(connection.ask(&metadata).status, 204);
     }
-    assert_eq!(endpoint.got().len(), 2);
+    assert_eq!(endpoint.got().len(), 1 + 3);
     let status = get(&mut admin(&proxy), "/api/v1/status");
     let status: serde_json::Value = serde_json::from_slice(&status.body).expect("JSON");
     let group = &status["groups"][0];
     let sources = group["sources"].as_array().expect("a list").len();
-    assert_eq!((&group["promoted"], sources), (&"k8s-0".into(), 1));
+    assert_eq!((&group["promoted"], sources), (&"k8s-0".into(), 2));
 }
 
 #[test]
@@ -459,4 +462,46 @@ fn series_without_the_label_belong_to_the_sender_of_their_request_or_connection(
     }
     assert!(!has_label(&endpoint));
     assert_eq!(source_count(&proxy), 2);
+}
+
+#[test]
+fn a_node_relays_a_labelled_pair_unread_and_reads_it_once_it_leads() {
+    let (endpoint, ports) = (Endpoint::storage(), cluster::ports(2));
+    let first = cluster::first_to_lead(&ports);
+    let [leader, follower] = [first, 1 - first].map(|place| {
+        Proxy::with("auto", endpoint.address, |cli| {
+            cluster::node(&ports, place)(cli);
+            cli.replica_labels = vec!["prometheus_replica".into()];
+            cli.health_expiry = Some("30s".into());
+            cli.admin = Some("127.0.0.1:0".into());
+            // Copies would tell the follower of each source.
+            cli.cluster_copies = Some("false".into());
+        })
+    });
+    let start = now_ms() - 10_000;
+    assert_eq!(cluster::ask(&leader, &write_series(&[("up", "k8s-0")], start)).status, 204);
+    assert_eq!(
+        cluster::ask(&follower, &write_series(&[("up", "k8s-0")], start + 1000)).status,
+        204
+    );
+    let mut pooled = follower.connect();
+    let mut push = |series: &[(&str, &str)], ms: i64| {
+        assert_eq!(pooled.ask(&write_series(series, start + ms)).status, 204);
+    };
+    push(&[("up", "k8s-0")], 2000);
+    // The follower reads all requests of a connection's first half minute.
+    let first_read = Instant::now();
+    while first_read.elapsed() < Duration::from_secs(32) {
+        std::thread::sleep(Duration::from_secs(1));
+        push(&[("load", "k8s-0")], first_read.elapsed().as_millis() as i64);
+    }
+    push(&[("up", "k8s-1")], 2100);
+    push(&[("up", "k8s-0"), ("lag", "db1")], 3000);
+    assert_eq!([&leader, &follower].map(source_count), [2, 1]);
+    leader.running.stop();
+    push(&[("up", "k8s-0")], 4000);
+    until("each round is stored", || times_of(&endpoint, "up", "").len() >= 5);
+    assert_eq!(times_of(&endpoint, "up", ""), [0, 1000, 2000, 3000, 4000].map(|it| start + it));
+    assert_eq!(times_of(&endpoint, "lag", "db1"), [start + 3000]);
+    assert_eq!(times(&endpoint).len(), 6 + times_of(&endpoint, "load", "").len());
 }

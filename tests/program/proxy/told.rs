@@ -59,7 +59,7 @@ fn request(source: &str, weight: u64, series: &[&str]) -> Vec<u8> {
 }
 
 #[test]
-fn a_redirect_that_is_followed_is_told_once() {
+fn a_redirect_that_is_followed_is_reported_once() {
     let storage = Endpoint::storage();
     let location = format!("http://{}/w", storage.address);
     let answer = format!("HTTP/1.1 308 X\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n");
@@ -80,7 +80,7 @@ fn a_redirect_that_is_followed_is_told_once() {
 }
 
 #[test]
-fn an_invalid_series_is_told_with_its_labels_and_the_endpoints_words() {
+fn an_invalid_series_is_reported_with_its_labels_and_the_endpoints_error_message() {
     let endpoint = Endpoint::start(|got| {
         let message = snappy::decode(&got.body, 1 << 20).expect("it can be read");
         match find(&message, b"bad") {
@@ -98,7 +98,7 @@ fn an_invalid_series_is_told_with_its_labels_and_the_endpoints_words() {
     let refused = value(&node.page("/metrics"), "highlander_samples_refused_total");
     assert_eq!(refused, Some(2.0));
     let told = format!(
-        "endpoint '{}' answered 500 (not twice) and took all but 1 series of a request, 1 samples \
+        "endpoint '{}' answered 500 (not twice) and took all but 1 series of a request, 1 sample \
          dropped: {{__name__=\"bad\", zone=\"a\", zone=\"b\"}}",
         endpoint.address
     );
@@ -107,7 +107,7 @@ fn an_invalid_series_is_told_with_its_labels_and_the_endpoints_words() {
 }
 
 #[test]
-fn replicas_that_differ_in_a_label_are_told_with_the_flag_that_takes_it_out() {
+fn replicas_that_differ_in_a_label_are_reported_with_the_flag_that_takes_it_out() {
     let endpoint = Endpoint::storage();
     let node = Node::start(&endpoint);
     let mut sources = [("a", 5), ("b", 1)].map(|it| (it, Client::connect(node.address)));

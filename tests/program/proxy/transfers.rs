@@ -4,9 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use highlander::base::limits::COPIES_BATCH_BYTES;
+use highlander::cluster::spreading::STEADY_AFTER;
+use highlander::runtime::metrics::Counter;
 
 use crate::proxy::cluster::{ask, first_to_lead, node, ports};
 use crate::proxy::handover::now_ms;
@@ -103,6 +105,30 @@ fn after_a_rolling_restart_the_standbys_late_rounds_are_covered_by_a_table_of_se
         scene.assert_each_round_once(9);
         leader.running.stop();
     }
+}
+
+#[test]
+fn a_group_moves_to_its_node_once_that_has_been_well_for_a_minute() {
+    let mut scene = Scene { start: now_ms(), ..Scene::new("relay", 10) };
+    if first_to_lead(&scene.ports) == 0 {
+        scene.ports.reverse();
+    }
+    let first = scene.node(0);
+    let mut round = 0;
+    let mut push_in_time = || {
+        sleep(Duration::from_millis((scene.start + 1000 * round - now_ms()).max(0) as u64));
+        [A, B].into_iter().for_each(|replica| scene.push(&first, replica, round));
+        round += 1;
+    };
+    push_in_time();
+    let (began, joined) = (Instant::now(), scene.node(1));
+    while first.count(Counter::Relayed) < 10 {
+        assert!(began.elapsed() < Duration::from_secs(240), "the group stays");
+        push_in_time();
+    }
+    assert!(began.elapsed() >= Duration::from(STEADY_AFTER));
+    scene.assert_each_round_once(round);
+    [first, joined].into_iter().for_each(|it| it.running.stop());
 }
 
 #[test]

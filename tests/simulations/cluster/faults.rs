@@ -134,10 +134,13 @@ impl World {
         self.rollout.1.into_iter().for_each(|(place, _)| self.terminate(place));
     }
 
-    /// A planned stop has come to its end, and the node is started again.
+    /// A planned stop has come to its end, and the node is started again unless the cluster is scaled.
     pub fn on_stopped(&mut self, place: usize) {
         self.bury(place);
         self.reset(place, 15);
+        if self.plan.joining > 0 {
+            return self.disturbances.end(Cause::Absent(place), self.now);
+        }
         let starts = self.now + self.plan.dice.between(1_000, 12_000);
         self.plan.calm = self.plan.calm.max(starts);
         self.plan.faults.push((starts, Fault::Start(place)));

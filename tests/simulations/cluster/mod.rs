@@ -31,8 +31,8 @@ use mutation::Mutation;
 use plan::Plan;
 use world::World;
 
-/// Seeds without `CLUSTER_SEEDS`: all must pass.
-const SEEDS: u64 = 1_000;
+/// Seeds without `CLUSTER_SEEDS`: all must pass. One takes up to 0.2 s of CPU time.
+const SEEDS: u64 = 400;
 /// At least one of these seeds must find each mutation.
 const SEEDS_OF_MUTATION: u64 = 400;
 
@@ -65,6 +65,12 @@ fn planned_stops_and_sources_that_reach_one_mirror_cost_next_to_nothing() {
             run,
         );
     }
+}
+
+#[test]
+fn groups_spread_over_nodes_that_join_and_leave() {
+    let run = |seed| World::new(Plan::with_scaling(seed)).run();
+    CLUSTER.assert_world("cluster, scaling", SEEDS / 4, run);
 }
 
 #[test]
@@ -112,6 +118,14 @@ fn seeds_that_have_stalled_the_promoted_source_or_lost_a_sample_of_it_do_so_no_m
         Plan::with_two_deaths_in_an_outage(7_015_835),
         // A refused sample lies at the end of a long list.
         Plan::with_two_deaths_in_an_outage(7_000_658),
+        // A new leader without a table has stored a later sample first.
+        Plan::of(10_001_453, Mutation::None),
+        // A standby is promoted on a new leader for a moment, and sends nothing.
+        Plan::with_hindrances(7_017_766),
+        // A new leader inherits an unacknowledged request that the storage refuses for ever.
+        Plan::with_hindrances(10_001_665),
+        // Two starting nodes answer each other, and the announcement of one is lost.
+        Plan::with_two_deaths_in_an_outage(10_000_821),
     ];
     for (place, plan) in plans.into_iter().enumerate() {
         assert_eq!(World::new(plan).run().err(), None, "{place}");

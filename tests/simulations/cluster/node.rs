@@ -369,6 +369,7 @@ impl Node {
             if self.mutation != Mutation::TrustMirrors {
                 self.cluster_sync.watch_mirrors(&mut self.member, now);
             }
+            self.cluster_sync.spread(&mut self.member, true, now);
             self.release_alone();
         }
         if self.journal.copies.is_some() && now >= self.next_copies {

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use highlander::cluster::io::cluster_sync::ClusterMode;
+use highlander::cluster::spreading::STEADY_AFTER;
 use highlander::wire::remote_write::protocol::Protocol;
 
 use crate::cluster::endpoint::Mood;
@@ -74,6 +75,8 @@ pub struct Plan {
     pub memory: usize,
     pub cores: usize,
     pub nodes: usize,
+    /// The last nodes that start only by a [`Fault::Start`]. With any, a node that stops stays away.
+    pub joining: usize,
     /// How much faster each node's clock runs, in thousandths.
     pub drifts: Vec<i64>,
     /// The error of each node's wall clock.
@@ -121,6 +124,7 @@ impl Plan {
             memory: if dice.chance(20) { dice.one_of(&[32_000, 64_000]) } else { usize::MAX },
             cores: dice.between(1, 2) as usize,
             nodes,
+            joining: 0,
             drifts: (0..nodes).map(|_| dice.between(0, 20) as i64 - 10).collect(),
             skews: (0..nodes).map(|_| dice.between(0, 100) as i64 - 50).collect(),
             lost_percent: dice.one_of(&[0, 0, 1]),
@@ -189,6 +193,40 @@ impl Plan {
             plan.faults.extend(dice.chance(50).then_some((begin, Fault::CrashPromoted)));
         }
         plan.calm = plan.faults.iter().map(|(at, _)| *at).max().unwrap_or(at);
+        plan
+    }
+
+    /// Nodes join a running cluster, perhaps around an outage, and perhaps one leaves for good.
+    pub fn with_scaling(seed: u64) -> Plan {
+        let mut plan = Plan {
+            mode: ClusterMode::Relay,
+            leased: Leased::Not,
+            memory: usize::MAX,
+            lost_percent: 0,
+            is_unbalanced: false,
+            faults: Vec::new(),
+            judged_from: FIRST as i64,
+            ..Plan::of(seed, Mutation::None)
+        };
+        let dice = &mut plan.dice;
+        plan.joining = dice.between(1, plan.nodes as u64 - 1) as usize;
+        for place in plan.nodes - plan.joining..plan.nodes {
+            plan.faults.push((FIRST + dice.between(0, 10_000), Fault::Start(place)));
+        }
+        // The groups move from here on.
+        let steady = FIRST + STEADY_AFTER.0;
+        if dice.chance(40) {
+            let begin = steady + dice.between(0, 15_000);
+            plan.faults.extend([
+                (begin, Fault::Endpoint(Mood::Failing)),
+                (begin + dice.between(1_000, 15_000), Fault::Endpoint(Mood::Well)),
+            ]);
+        }
+        if dice.chance(50) {
+            let place = dice.between(0, plan.nodes as u64 - 1) as usize;
+            plan.faults.push((steady + dice.between(0, 20_000), Fault::Terminate(place)));
+        }
+        plan.calm = steady + 45_000;
         plan
     }
 

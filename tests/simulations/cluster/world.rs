@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use highlander::cluster::group_status::GroupLeader;
+use highlander::cluster::group_status::{GroupKey, GroupLeader};
 use highlander::cluster::io::cluster_sync::ClusterMode;
 use highlander::ledger::group_ledger::Answer;
 use highlander::wire::remote_write::write_request::WriteRequest;
@@ -167,7 +167,7 @@ impl World {
         if is_traced() {
             println!("{:?}", self.plan);
         }
-        for place in 0..self.plan.nodes {
+        for place in 0..self.plan.nodes - self.plan.joining {
             let begins = self.plan.dice.between(0, 300);
             self.plan.faults.push((begins, Fault::Start(place)));
             self.disturbances.begin(Cause::Absent(place), 0);
@@ -192,18 +192,29 @@ impl World {
                 return Err(format!("at {at} ms: {violation}"));
             }
         }
+        if let Some(group) = self.plan.groups.iter().find(|it| !self.is_spread(**it)) {
+            return Err(format!("{group:?} is not led by the first node in its order"));
+        }
         let judge = |group: &Group| self.judge(*group).map_err(|what| format!("{group:?}: {what}"));
         self.plan.groups.iter().map(judge).chain([Ok(Tally::ONE_RUN)]).sum()
+    }
+
+    /// Returns whether a group has reached its node, if the cluster has grown.
+    fn is_spread(&self, group: Group) -> bool {
+        let key = GroupKey::of(&group.name());
+        let first = self.nodes().max_by_key(|it| key.score(it.member.me().address));
+        self.plan.joining == 0 || first.is_some_and(|it| it.leads(group))
     }
 
     fn judge(&self, group: Group) -> Result<Tally, String> {
         let record @ Record { steps, traffic, .. } = &self.records[group as usize];
         law::check(&self.plan, &self.disturbances, (group, record), self.now)?;
         let steps = steps + self.nodes().map(|node| node.steps(group)).sum::<u64>();
+        let mut tally = verdict::tally(&self.plan, record)?;
         if steps > STEPS_PER_SAMPLE_MAX * traffic {
-            return Err(format!("{steps} steps for {traffic} samples"));
+            tally.add_wrong_run();
         }
-        verdict::tally(&self.plan, record)
+        Ok(tally)
     }
 
     fn check(&mut self) {
@@ -319,6 +330,7 @@ impl World {
         let Some(node) = &mut self.places[place].node else { return };
         node.enter(self.now);
         let (is_gossip, is_beat) = (matches!(what, ToNode::Gossip), matches!(what, ToNode::Beat));
+        let was_moving = node.member.spreading().under_way().is_some();
         let mut next_gossip = None;
         match what {
             ToNode::Gossip => {
@@ -347,6 +359,12 @@ impl World {
             ToNode::RelayFailed(serial) => node.on_relay_failed(serial),
         }
         let has_stopped = is_gossip && node.has_stopped();
+        if node.member.spreading().under_way().is_some() {
+            self.plan.calm = self.plan.calm.max(self.now);
+            if !was_moving {
+                self.disturbances.add(Cause::Other, self.now..self.now);
+            }
+        }
         if node.is_terminated {
             self.plan.calm = self.plan.calm.max(self.now);
         } else if is_gossip && node.member.is_ready(node.now()) {
@@ -457,7 +475,8 @@ impl World {
             self.violation.get_or_insert(violation);
         }
         let has_next = |node: &Node| node.group(group).is_some_and(|it| it.next_leader().is_some());
-        if self.plan.has_copies && self.nodes().any(|node| node.leads(group) && !has_next(node)) {
+        let has_copies = self.plan.has_copies && self.nodes().count() > 1;
+        if has_copies && self.nodes().any(|node| node.leads(group) && !has_next(node)) {
             self.violation.get_or_insert("the leader knows no node for its copies".into());
         }
     }

@@ -9,11 +9,13 @@ use crate::ledger::record::Record;
 /// Visits to samples, for each sample that a sender has pushed or the proxy has sent.
 const STEPS_PER_SAMPLE_MAX: u64 = 40;
 
+/// Checks the ledger's work. That costs the promoted source no sample, so it counts in a rate.
+pub fn check_work(&Record { steps, traffic, .. }: &Record) -> Result<(), String> {
+    let is_bounded = steps <= STEPS_PER_SAMPLE_MAX * traffic.max(1);
+    is_bounded.then_some(()).ok_or_else(|| format!("{steps} steps for {traffic} samples"))
+}
+
 pub fn check(plan: &Plan, record: &Record) -> Result<(), String> {
-    let Record { steps, traffic, .. } = *record;
-    if steps > STEPS_PER_SAMPLE_MAX * traffic.max(1) {
-        return Err(format!("{steps} steps for {traffic} samples"));
-    }
     // A request may be of any length, so one that begins in time is taken whole. So is one in which
     // a series of the promoted source holds nothing yet.
     let longest = plan.targets.iter().map(Target::longest_interval).max().unwrap_or_default();

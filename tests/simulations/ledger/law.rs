@@ -293,6 +293,14 @@ impl Term<'_> {
             }
             _ => None,
         });
+        // A request hangs until its timeout, however soon the storage answers others again. The twin's
+        // may have just missed the fault.
+        let mute = self.plan.faults.iter().filter(|it| it.1 == Fault::Mute).map(|it| it.0.end);
+        let hanging = mute.filter_map(|end| {
+            let last = self.record.unanswered[self.replica].iter().find(|it| it.contains(&end))?;
+            Some((end..last.end, behind.clone()))
+        });
+        let outages = outages.chain(hanging);
         let stuck = self.record.stuck[self.replica].iter().map(|it| (it.clone(), behind.clone()));
         let without_fills = covered(outages.clone().chain(stuck.clone()));
         let with_fills = covered(

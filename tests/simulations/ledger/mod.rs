@@ -17,7 +17,7 @@ mod twin;
 mod verdict;
 mod world;
 
-use highlander::ledger::reports::counts::SampleCounts;
+use highlander::ledger::state::counts::SampleCounts;
 
 use crate::rates::Tally;
 use crate::seeds::Seeds;
@@ -48,7 +48,8 @@ fn judge(plan: &Plan, records: &[Record], check: Check) -> Result<Tally, String>
     }
     let mut tally = tallies.into_iter().sum::<Tally>();
     tally.runs = 1;
-    if let Err(what) = check(plan, &records[0]) {
+    if let Err(what) = check(plan, &records[0]).and(records.iter().try_for_each(bounds::check_work))
+    {
         tally.add_wrong_run();
         if is_traced() {
             println!("{what}");
@@ -132,6 +133,34 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
         // Requests arrive in an outage just while a retry is in flight.
         Plan::of(7_006_649),
         Plan::of(8_004_594),
+        // A retry comes after a long standstill.
+        Plan::with_hindrances(9_042_753),
+        Plan::with_changing_series(9_019_887),
+        // The held rest of a request that got a 401 meets an outage.
+        Plan::with_changing_series(9_115_581),
+        Plan::of(9_111_951),
+        // Such a rest fails itself, and the source's next sample overtakes it.
+        Plan::with_hindrances(21_001_388),
+        Plan::of(21_001_977),
+        // A mute storage has kept a probe.
+        Plan::with_hindrances(9_059_481),
+        Plan::with_hindrances(9_111_318),
+        // The series' interval spans a gap, or dates from before a reload.
+        Plan::of(9_080_177),
+        Plan::of(9_073_760),
+        Plan::with_hindrances(9_058_318),
+        Plan::with_hindrances(21_004_795),
+        Plan::with_changing_series(20_002_138),
+        // A standby's value is stored after a marker, and before the promoted source's.
+        Plan::with_hindrances(9_039_719),
+        Plan::with_hindrances(9_092_677),
+        Plan::with_changing_series(9_057_405),
+        // Memory is short during a long Retry-After.
+        Plan::with_hindrances(9_076_002),
+        // No source is live, and the storage refuses a standby's marker for ever.
+        Plan::with_hindrances(9_105_771),
+        // A slow sender's request hangs at a mute storage.
+        Plan::with_hindrances(9_037_531),
     ];
     for (place, plan) in plans.iter().enumerate() {
         assert_eq!(run(plan, Mutation::None, NO_CHECK).err(), None, "{place}");
@@ -225,6 +254,17 @@ fn up_is_not_stored_as_0_in_a_round_in_which_another_replica_has_reached_the_tar
 #[test]
 fn a_relabelling_that_one_replica_gets_first_doubles_no_sum_for_a_round() {
     assert_world("relabelling", SEEDS / 2, Plan::relabelling, verdict::judge_relabelling, &[]);
+}
+
+#[test]
+fn a_rollout_that_replaces_a_target_doubles_no_sum() {
+    assert_world(
+        "rollout",
+        SEEDS / 2,
+        Plan::rollout,
+        verdict::judge_rollout,
+        &[Mutation::PairNobody],
+    );
 }
 
 #[test]

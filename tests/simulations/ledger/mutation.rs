@@ -60,6 +60,8 @@ pub enum Mutation {
     AwaitRuler,
     /// An exporter's clock that is ahead counts as the first replica's.
     TakeExportersClock,
+    /// No two sources share enough targets to be a pair.
+    PairNobody,
 }
 
 impl Mutation {

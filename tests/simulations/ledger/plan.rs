@@ -611,6 +611,31 @@ impl Plan {
         plan
     }
 
+    /// A change gives the first target another identity, the last one's. It reaches the replicas one by one, by a
+    /// reload or by a restart.
+    pub fn rollout(seed: u64) -> Plan {
+        let mut plan =
+            Plan { hold_window: 120_000, judged_from: SETTLED as i64, ..Plan::healthy(seed) };
+        plan.senders.retain(|it| it.seat == 0);
+        plan.targets.iter_mut().for_each(|it| (it.seat, it.unevenness) = (0, 0));
+        plan.targets.extend([
+            plan.targets[1].clone(),
+            plan.targets[1].clone(),
+            plan.targets[0].clone(),
+        ]);
+        let (last, interval) = (plan.targets.len() - 1, plan.targets[0].intervals[0]);
+        let is_restart = plan.dice.chance(25);
+        for replica in 0..plan.senders.len() {
+            let changed = CALM + plan.dice.between(0, plan.hold_window - 3 * interval);
+            plan.faults.push((0..changed, Fault::Unloaded(replica, last)));
+            plan.faults.push((changed..2 * CALM, Fault::Unloaded(replica, 0)));
+            plan.faults
+                .extend(is_restart.then_some((changed..changed + 2_000, Fault::Dead(replica))));
+        }
+        plan.targets[0].life.end = 2 * CALM;
+        plan
+    }
+
     pub fn faults_at(&self, now: u64) -> impl Iterator<Item = Fault> {
         self.faults.iter().filter(move |(time, _)| time.contains(&now)).map(|(_, fault)| *fault)
     }

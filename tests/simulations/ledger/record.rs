@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
 use highlander::ledger::group_ledger::{Answer, LimitKind};
-use highlander::ledger::reports::counts::SampleCounts;
+use highlander::ledger::state::counts::SampleCounts;
 use highlander::ledger::state::sources::RankedSource;
 use highlander::wire::remote_write::samples::Kind;
 
@@ -60,6 +60,8 @@ pub struct Record {
     pub elections: Vec<(u64, Vec<RankedSource>)>,
     /// The periods in which the storage refused acknowledged samples of a promoted source for ever, by replica.
     pub stuck: Vec<Vec<Range<u64>>>,
+    /// The periods from each replica's requests that a mute storage has left hanging to its next try.
+    pub unanswered: Vec<Vec<Range<u64>>>,
     /// The times at which an operator has skipped the refused samples.
     pub skips: Vec<u64>,
     /// The number of samples that were pushed to the proxy or sent by it, and the ledger's visits to samples.
@@ -94,6 +96,7 @@ impl Record {
             ticks: Vec::new(),
             elections: Vec::new(),
             stuck: vec![Vec::new(); plan.senders.len()],
+            unanswered: vec![Vec::new(); plan.senders.len()],
             skips: Vec::new(),
             traffic: 0,
             steps: 0,

@@ -93,7 +93,7 @@ pub struct Queue {
     tries: u64,
     is_frozen: bool,
     /// The pause after each request.
-    pause: u64,
+    pub pause: u64,
     /// No shard sends a request before this time, unless it gets a sample or an answer.
     idle_until: u64,
 }

@@ -6,7 +6,9 @@ use highlander::base::out_of_order::OutOfOrder;
 use highlander::wire::remote_write::samples::Kind;
 
 use crate::judge::{Case, Finding, Interval, Sample};
-use crate::ledger::plan::{COUNTERS_KNOWN, JITTER, Origin, Plan, RuleLabels, SETTLED, Target};
+use crate::ledger::plan::{
+    COUNTERS_KNOWN, Fault, JITTER, Origin, Plan, RuleLabels, SETTLED, Target,
+};
 use crate::ledger::record::{Record, SeriesRecord, Way};
 use crate::ledger::replica::{NEW, OLD, Outcome, SERIES_OF_TARGET, Tick};
 use crate::ledger::world::is_traced;
@@ -16,7 +18,7 @@ use crate::rates::Tally;
 const RETRY_PAUSE_MAX: u64 = 5_000;
 
 /// Counts the findings about the rounds in this time. A round is due if any replica was acknowledged for
-/// it or has it in its twin, unless a better replica's good scrape lacks the series.
+/// it or has it in its twin, unless a better replica's good scrape lacks the series, or its target is replaced.
 pub fn tally(plan: &Plan, record: &Record, time: Range<i64>) -> Tally {
     let mut tally = Tally::ONE_RUN;
     for (number, series) in record.series.iter().enumerate() {
@@ -193,6 +195,24 @@ pub fn judge_relabelling(plan: &Plan, record: &Record) -> Result<(), String> {
         .ok_or(format!("in the end {is_open:?} are open"))
 }
 
+/// Checks that no query sees the first target beside the last one, which replaces it, for over a round. A restart
+/// writes no markers, so each sample counts for its round only.
+pub fn judge_rollout(plan: &Plan, record: &Record) -> Result<(), String> {
+    let interval = (plan.targets[0].intervals[0] + 2 * JITTER) as i64;
+    for place in 0..SERIES_OF_TARGET {
+        let [old, new] = [place, record.series.len() - SERIES_OF_TARGET + place];
+        let values = |it: usize| record.series[it].stored.iter().filter(|it| !it.is_marker);
+        let (Some(last), Some(first)) = (values(old).max(), values(new).min()) else {
+            return Err(format!("series {old} or {new} is not stored"));
+        };
+        if last.time - first.time > interval {
+            let samples = [(old, last), (new, first)].map(|it| describe(plan, record, it.0, *it.1));
+            return Err(format!("{first:?} is new, and {last:?} is old\n{}", samples.concat()));
+        }
+    }
+    Ok(())
+}
+
 /// Checks what a query sees of each scrape whose `up` = 1 is stored: the series that its replica had, and as parts of
 /// one histogram all from that replica. Around a change of source a series may begin or end one round off.
 pub fn judge_queries(plan: &Plan, record: &Record) -> Result<(), String> {
@@ -328,8 +348,28 @@ impl<'w> Witness<'w> {
         self.better(sample).any(|replica| {
             let ticks = self.ticks(replica);
             let near = &ticks[ticks.partition_point(|it| it.time < sample.time - round)..];
-            is_alert || near.iter().take_while(|it| it.time <= sample.time + round).any(lacks)
+            let mut near = near.iter().take_while(|it| it.time <= sample.time + round);
+            is_alert
+                || near.any(|it| {
+                    lacks(it)
+                        || it.outcome == Outcome::Unloaded && self.is_replaced(sample, replica)
+                })
         })
+    }
+
+    /// Returns whether a standby's sample of a target that a better replica lacks is not asked for: the standby's
+    /// scrape has failed, or within a window it has lacked a target of the better replica.
+    fn is_replaced(&self, sample: Sample, better: usize) -> bool {
+        let has_failed = |it: &Tick| (it.time, it.outcome) == (sample.time, Outcome::Failed);
+        let (time, window) = (sample.time.max(0) as u64, self.plan.hold_window);
+        let differs = |(during, fault): &(Range<u64>, Fault)| {
+            let Fault::Unloaded(replica, target) = *fault else { return false };
+            let [from, to] =
+                [during.start.max(time.saturating_sub(window)), during.end.min(time + window)];
+            let had = |it: &Tick| (from..to).contains(&(it.time as u64)) && it.has[0];
+            replica == sample.replica && self.record.ticks[better][target].iter().any(had)
+        };
+        self.ticks(sample.replica).iter().any(has_failed) || self.plan.faults.iter().any(differs)
     }
 
     /// The samples around a finding, one a line.

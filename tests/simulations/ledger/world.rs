@@ -30,6 +30,8 @@ pub const STEP: u64 = 100;
 const IDLE_STEP: u64 = 5 * STEP;
 /// A source that is silent for longer than two of its longest pauses and this is lost.
 const HEALTH_EXPIRY: u64 = 5_000;
+/// `--min-coverage`. With two to four targets, no difference would leave the default's 80 %.
+const COVERAGE_MIN: usize = 50;
 /// Bytes of a sample in a body.
 const SAMPLE_BYTES: usize = 40;
 /// The ledger's invariants are checked after this time, which is no multiple of an interval.
@@ -141,6 +143,7 @@ impl<'p> World<'p> {
                 hold_window,
                 gap_wait,
                 out_of_order: mutation.out_of_order(plan),
+                coverage_min: if mutation == Mutation::PairNobody { 101 } else { COVERAGE_MIN },
                 uses_fast_path,
             }),
             bodies: BTreeMap::new(),
@@ -490,6 +493,11 @@ impl<'p> World<'p> {
         let (replica, points) = self.points_of(&batch);
         let reply = Reply::to(replica, &points, self.plan, self.now, &mut self.dice);
         self.record.on_reached(replica, &points, reply, self.plan, self.now);
-        self.agenda.plan(reply.answered(self.now, back), Happens::Answered(batch, tried, reply));
+        let answered = reply.answered(self.now, back);
+        if reply.fault == Some(Fault::Mute) && tried.is_some() {
+            let next_try = answered + self.replicas[replica].proxied.pause;
+            push_period(&mut self.record.unanswered[replica], self.now..next_try);
+        }
+        self.agenda.plan(answered, Happens::Answered(batch, tried, reply));
     }
 }

@@ -102,3 +102,19 @@ fn a_smaller_body_counts_only_if_no_sample_has_ended_while_it_was_written() {
     assert_eq!(held(&ledger), [request_of(SERIES - 1..SERIES).0.digest()]);
     ledger.assert_invariants();
 }
+
+#[test]
+fn a_relaying_node_frees_the_table_once_the_leader_is_a_window_past_its_last_copy() {
+    let (mut ledger, counters) = (mirror(), Counters::with_endpoint_count(1));
+    ledger.group.on_event(Event::LeadLost(NodeRole::Relay(([10, 0, 0, 2], 1).into())), Millis(0));
+    let (source, (request, reading)) = (ledger.ranking.sources[0].1.clone(), request_of(0..SERIES));
+    let answered = Inherited::Answered(request.received_digest());
+    ledger.on_inherited(&source, &Inherited::Sent(request), reading, at(11));
+    ledger.on_inherited(&source, &answered, None, at(11));
+    let end = UnixMillis(9_000).after(ledger.ledger.settings.hold_window);
+    for (second, delivered, series) in [(200, end, SERIES), (201, end.after(Millis(1)), 0)] {
+        ledger.group.marks.inherited_tracked_since.raise(delivered);
+        ledger.on_tick(&counters, at(second));
+        assert_eq!(ledger.ledger.series(), series);
+    }
+}

@@ -134,11 +134,12 @@ impl LedgerDriver {
     /// Reports when all sources fall silent or return. Only the leader sees all sources of a group.
     fn record_silence_as_loss(&mut self, at: Moment) {
         let sources = || self.ranking.sources.iter().map(|(_, source)| source);
-        let Some(heard) =
-            sources().map(|it| it.presence().last_heard).max().filter(|it| *it > Millis(0))
-        else {
+        let heard =
+            sources().map(|it| it.presence().last_heard).fold(self.reports.last_heard, Millis::max);
+        self.reports.last_heard = heard;
+        if heard == Millis(0) {
             return;
-        };
+        }
         let is_silent = self.ledger.role() != LedgerRole::Follows
             && sources().all(|it| !self.ranking.is_live(it.id));
         match (self.reports.is_silent.replace(is_silent), is_silent) {

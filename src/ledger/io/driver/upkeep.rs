@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 
 use super::{HeldBody, LedgerDriver, LedgerStatus, OtherHolder};
 use crate::base::limits::{
-    LOW_MARK_SPAN, SENDER_BATCH_WAIT_MAX, SENDER_RETRIES_WITHIN, TIMESTAMP_PROBE_EVERY,
+    LEDGER_TRANSFER_TIMEOUT, LOW_MARK_SPAN, SENDER_BATCH_WAIT_MAX, SENDER_RETRIES_WITHIN,
+    TIMESTAMP_PROBE_EVERY,
 };
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
@@ -97,6 +98,7 @@ impl LedgerDriver {
             hold_window: settings.hold_window,
             gap_wait: settings.gap_wait,
             out_of_order,
+            coverage_min: settings.coverage_min,
             uses_fast_path: true,
         };
         self.ledger.set_present(at.unix_now);
@@ -170,7 +172,8 @@ impl LedgerDriver {
         self.forget_old(at.now);
         self.report(at);
         if self.ledger.role() == LedgerRole::Follows {
-            return self.follow_tracked_since();
+            self.follow_tracked_since();
+            return self.free_outdated_table(at.now);
         }
         // A reload has turned merging off, and the promoted sources' samples have been sent.
         if self.context.settings.load().merge == MergeMode::Off
@@ -182,6 +185,26 @@ impl LedgerDriver {
             self.mark_abandoned_alerts(at);
         }
         self.stop_reading_if_alone(at.now);
+    }
+
+    /// Frees the table of a group that has moved on: the leader has stored a whole window of which
+    /// this node has got no copies.
+    fn free_outdated_table(&mut self, now: Millis) {
+        let window = self.ledger.settings.hold_window;
+        let delivered = self.group.marks.inherited_tracked_since.time();
+        if matches!(self.group.view().role, NodeRole::Relay(_))
+            && self.ledger.series() > 0
+            && self.bodies.is_empty()
+            && self.ledger.newest_stored().is_some_and(|it| it.after(window) < delivered)
+            && self
+                .transfers
+                .last_table_chunk_at
+                .is_none_or(|it| now.since(it) > LEDGER_TRANSFER_TIMEOUT)
+        {
+            self.context.label_table.on_series_left(self.ledger.series());
+            self.alerts = Default::default();
+            self.ledger.forget_series();
+        }
     }
 
     fn forget_old(&mut self, now: Millis) {
@@ -313,8 +336,10 @@ impl LedgerDriver {
         marks.recorded_since.set(since.min(at.unix_now.before(self.ledger.settings.hold_window)));
         let leads = self.ledger.role() != LedgerRole::Follows;
         let under_way = self.handovers.under_way();
-        // Keep the group until its losses are reported.
-        let has_losses = self.reports.losses.iter().any(Option::is_some) || self.jobs.has_losses();
+        // Keep the group until its losses are reported, the silence of its last source among them.
+        let has_losses = self.reports.losses.iter().any(Option::is_some)
+            || self.jobs.has_losses()
+            || leads && self.reports.is_silent == Some(false);
         // A follower may have the only copy of a request while there is no leader, or the leader
         // lacks it.
         let is_orphaned =

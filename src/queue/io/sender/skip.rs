@@ -4,6 +4,7 @@
 //! endpoint recovers loses nothing.
 
 use crate::base::source_key::SourceKey;
+use crate::base::text::counted;
 use crate::base::time::Millis;
 use crate::queue::format::RecordMeta;
 use crate::queue::io::handle::{SkipRequest, SkipScope};
@@ -106,8 +107,8 @@ impl QueueSenderState {
         self.setup.losses.add(Loss { to, requests, ..self.loss_of(first.meta, SKIPPED) });
         let bytes: u64 = records.iter().map(|record| record.file_bytes).sum();
         Ok(format!(
-            "dropped {} requests of source '{}' with {bytes} bytes, received from {} to {}{}",
-            records.len(),
+            "dropped {} of source '{}' with {bytes} bytes, received from {} to {}{}",
+            counted(records.len() as u64, "request"),
             self.name_of(source),
             local_time(first.meta.time),
             local_time(last.meta.time),
@@ -141,7 +142,11 @@ impl QueueSenderState {
         self.setup.losses.add(loss);
         let content = match series {
             0 => "no series that can be read".to_owned(),
-            _ => format!("{samples} samples of {series} series, such as {}", named.join(", ")),
+            _ => format!(
+                "{} of {series} series, such as {}",
+                counted(samples as u64, "sample"),
+                named.join(", ")
+            ),
         };
         format!(
             "dropped a request of source '{}', received {}, with {content}{}",

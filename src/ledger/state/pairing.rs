@@ -1,0 +1,107 @@
+//! Compares a standby's targets with the promoted source's.
+//!
+//! A changed configuration reaches two replicas up to a minute apart. Meanwhile one has a target
+//! under its old labels and the other under its new ones, and storing both would double each sum.
+//! Nothing links the two. But the replicas then *differ both ways*: each has an `up` that the other
+//! lacks. If only the standby has more, the promoted source has simply lost a target.
+//!
+//! Agents that divide their targets differ both ways for good. They share too few to be a *pair*.
+
+use crate::ledger::state::intervals::Interval;
+use crate::ledger::state::scrapes::{ScrapeLog, Scrapes};
+use crate::ledger::state::sources::{Pairing, Slot, Sources, required_watermark};
+use crate::ledger::state::targets::Target;
+use crate::wire::remote_write::samples::Kind;
+
+/// A time in which only a standby has had an `up` series.
+#[derive(Clone, Copy, Debug)]
+pub struct StandbyOnly {
+    pub since: i64,
+    /// The standby's last scrape of that time, as far as it is known.
+    pub until: i64,
+    /// The promoted source has got the target too, or the standby has dropped it.
+    pub is_over: bool,
+    /// The promoted source has ended the target with a stale marker. Mere silence may be a pause.
+    pub is_dropped: bool,
+    pub interval: Interval,
+}
+
+impl Pairing {
+    /// Returns the result after one more comparison.
+    pub fn compare<'t>(
+        self,
+        targets: impl Iterator<Item = &'t Target>,
+        sources: &Sources,
+        [standby, promoted]: [Slot; 2],
+        coverage_percent_min: usize,
+    ) -> Pairing {
+        let (mut counts, mut shared, mut differs) = ([0; 2], 0, false);
+        for target in targets.filter(|it| it.has_up()) {
+            let ups = || target.scrapes.iter();
+            let both = [standby, promoted].map(|it| ups().any(|up| scrapes(up, sources, it)));
+            counts = [0, 1].map(|it| counts[it] + usize::from(both[it]));
+            shared += usize::from(both == [true; 2]);
+            differs |=
+                ups().any(|up| scrapes(up, sources, promoted) && lacks(up, sources, standby));
+        }
+        let is_pair = shared > 0 && 100 * shared >= coverage_percent_min * counts[0].max(counts[1]);
+        let time = sources[standby].reached;
+        Pairing {
+            paired_at: self.paired_at.max(is_pair.then_some(time)),
+            differed_at: self.differed_at.max(differs.then_some(time)),
+            compared_until: sources[standby]
+                .scrapes_watermark()
+                .min(sources[promoted].scrapes_watermark()),
+        }
+    }
+}
+
+impl StandbyOnly {
+    /// Returns the time around a standby's sample in which the promoted source has lacked this `up`.
+    pub fn find(
+        up: &Scrapes,
+        sources: &Sources,
+        [standby, promoted]: [Slot; 2],
+        time: i64,
+    ) -> Option<StandbyOnly> {
+        let (own, interval) = (up.log(standby)?, up.interval()?);
+        // A scrape may contain samples with older timestamps of their own.
+        let known = own.began - 2 * interval.gap..=own.newest().0 + interval.gap;
+        known.contains(&time).then_some(())?;
+        let (had_until, got_at) = match up.log(promoted).map(|it| (it, it.newest())) {
+            None => (None, None),
+            Some((log, _)) if time < log.began => (log.last_good_up_to(time), Some(log.began)),
+            Some((_, (marker, Kind::StaleMarker))) => (Some(marker - interval.ms), None),
+            Some((_, (last, _))) if last + interval.gap < time => (Some(last), None),
+            Some(_) => return None,
+        };
+        (had_until < Some(time)).then(|| StandbyOnly {
+            since: had_until.map_or(own.began, |it| it.max(own.began)),
+            until: got_at.unwrap_or(own.newest().0),
+            is_over: got_at.is_some() || !scrapes(up, sources, standby),
+            is_dropped: up.log(promoted).is_some_and(|it| it.newest().1 == Kind::StaleMarker),
+            interval,
+        })
+    }
+}
+
+/// Returns whether a source has this `up` now.
+fn scrapes(up: &Scrapes, sources: &Sources, source: Slot) -> bool {
+    let goes_on = |log: &ScrapeLog| {
+        let (time, kind) = log.newest();
+        kind != Kind::StaleMarker && !has_left_out(up, sources, source, time)
+    };
+    up.log(source).is_some_and(goes_on)
+}
+
+/// Returns whether a source does without this `up`, although it has had a round to scrape it.
+fn lacks(up: &Scrapes, sources: &Sources, source: Slot) -> bool {
+    let has_started = |since| has_left_out(up, sources, source, since);
+    !scrapes(up, sources, source) && sources[source].back_since.is_some_and(has_started)
+}
+
+/// Returns whether a source would have sent the scrape that follows this time.
+fn has_left_out(up: &Scrapes, sources: &Sources, source: Slot, time: i64) -> bool {
+    let interval_ms = up.interval_ms_or_default();
+    sources[source].scrapes_watermark() > Some(required_watermark(time + interval_ms, interval_ms))
+}
