@@ -4,6 +4,7 @@
 //! storage is a Prometheus, which refuses samples out of order. Recorders before and behind the proxy
 //! give the judge its truth.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::thread;
@@ -26,6 +27,8 @@ use crate::target::now_ms;
 const WARM: Duration = Duration::from_secs(6);
 /// A standby's sample waits until the promoted replica's pushes are some 6 s and three intervals newer.
 const SETTLED: Duration = Duration::from_secs(15);
+/// The storage's answer reaches the replica within this time, on a busy machine too.
+const PASSED_ON_WITHIN_MS: i64 = 5_000;
 
 const fn job(name: &'static str, scene: Scene, scrape_seconds: i64, targets: usize) -> Job {
     Job { name, scene, scrape_seconds, targets }
@@ -236,7 +239,15 @@ fn miss_different_things(name: &'static str, nodes: usize) {
             "{job} needed one replica only"
         );
     }
-    assert!(run.before_storage.record().values().flatten().any(|it| it.status == 429));
+    let [given, passed_on] = [&run.before_storage, &run.before_proxy].map(|recorder| {
+        let throttled = recorder.record().into_values().flatten().filter(|it| it.status == 429);
+        BTreeSet::from_iter(throttled.map(|it| it.answered_ms))
+    });
+    assert!(!given.is_empty(), "the storage has throttled nothing");
+    for time in passed_on {
+        let cause = given.range(time - PASSED_ON_WITHIN_MS..=time).next();
+        assert!(cause.is_some(), "the 429 at {time} is none of the storage's: {given:?}");
+    }
     let is_said = |it: &serde_json::Value| it["losses"].to_string().contains("throttled");
     assert!(run.signals.statuses().iter().any(is_said), "the dropped requests are a loss");
     assert!(run.metric("highlander_source_samples_filled_total", "") > 0.0);

@@ -117,11 +117,15 @@ impl SceneVerdict {
     }
 
     /// Asserts that there is no fault, and that the limits have not excused much of the run.
+    ///
+    /// A replica that writes directly drops all that it sends while the storage throttles. So that
+    /// limit has the size which the test gives it, and the test checks the time of each 429.
     pub fn assert_whole(&self) {
         let first = &self.faults[..self.faults.len().min(FAULTS_SHOWN)];
         assert!(first.is_empty(), "{self}; the first faults:\n{}", first.join("\n"));
         let stored: usize = self.stored.values().flatten().sum();
-        assert!(self.limits.values().sum::<usize>() <= stored / 20, "{self}");
+        let excused = self.limits.iter().filter(|(limit, _)| **limit != Limit::Throttled);
+        assert!(excused.map(|(_, count)| count).sum::<usize>() <= stored / 20, "{self}");
     }
 
     fn note(
