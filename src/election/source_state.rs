@@ -450,7 +450,7 @@ impl SourceState {
 
     /// Records a request's intent. Returns whether it is the source's first of that kind.
     pub fn on_intent(&self, intent: Intent) -> bool {
-        let flag = if intent == Intent::Write { &self.has_written } else { &self.has_read };
+        let flag = if intent == Intent::Read { &self.has_read } else { &self.has_written };
         // Relaxed, here and below: the flags guard no other data. Read first: all cores share the
         // cache line.
         !flag.load(Ordering::Relaxed) && !flag.swap(true, Ordering::Relaxed)

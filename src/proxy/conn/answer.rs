@@ -18,7 +18,7 @@ use crate::wire::http::answer::{AnswerFraming, AnswerHead, RequestMethod};
 use crate::wire::http::body::Chunks;
 use crate::wire::http::head::{Persistence, Version};
 use crate::wire::http::reply::{self, MISDIRECTED, Refusal};
-use crate::wire::remote_write::announcement::BodyKind;
+use crate::wire::remote_write::announcement::Intent;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -356,13 +356,12 @@ impl SourceConn {
         }
     }
 
-    /// Lists remote write as lost if its sender drops it on this refusal. A refused head has no
+    /// Lists metrics as lost if their sender drops them on this refusal. A refused head has no
     /// group: a stranger could otherwise fill the list with names.
     fn list_if_lost(&self, refusal: Refusal, request: Option<&InboundRequest>) {
-        let kind = || {
-            request.map_or_else(|| BodyKind::of_refused(self.buffer.bytes()), |it| it.announcement)
-        };
-        if !refusal.is_unlisted_loss() || kind() == BodyKind::Other {
+        let intent =
+            || request.map_or_else(|| Intent::of_refused(self.buffer.bytes()), |it| it.intent);
+        if !refusal.is_unlisted_loss() || intent() != Intent::Metrics {
             return;
         }
         let (core, (status, why), sender) =

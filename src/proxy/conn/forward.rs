@@ -24,7 +24,7 @@ use crate::upstream::loss_list::{Loss, LossCause};
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::{HeadForm, finish_head};
-use crate::wire::remote_write::announcement::BodyKind;
+use crate::wire::remote_write::announcement::{BodyKind, Intent};
 use crate::wire::remote_write::encoding::Encoding;
 use crate::wire::remote_write::points::first_timestamp;
 use crate::wire::remote_write::protocol::Protocol;
@@ -71,7 +71,7 @@ impl SourceConn {
         let (sent, lent) = self.send(request, framing, body, first).await;
         self.take_back(lent);
         let (upstream, answer) = sent.map_err(refusal_for_send_error)?;
-        if request.announcement == BodyKind::UnknownWrite
+        if request.intent == Intent::Metrics
             && let Some(cause) = LossCause::of(write_status(&upstream, &answer))
         {
             let loss =

@@ -23,7 +23,10 @@ pub enum BodyKind {
 pub enum Intent {
     /// A health check, a query or a remote read.
     Read,
-    Write,
+    /// Remote write, or metrics in another protocol. Their refusal is a loss.
+    Metrics,
+    /// Any other body. Its sender is a source, but may be a scanner, so a refusal is no loss.
+    Unknown,
 }
 
 const MEDIA_TYPE: &[u8] = b"application/x-protobuf";
@@ -43,7 +46,7 @@ const NON_WRITE_PATH_SUFFIXES: [&[u8]; 6] =
     [b"/read", b"/v1/metrics", b"/v1/logs", b"/v1/traces", b"/loki/api/v1/push", b"/api/v1/import"];
 
 /// Ends of paths at which a POST only reads.
-const READ_PATHS: [&[u8]; 13] = [
+const READ_PATHS: [&[u8]; 16] = [
     b"/read",
     b"/api/v1/query",
     b"/api/v1/query_range",
@@ -57,6 +60,21 @@ const READ_PATHS: [&[u8]; 13] = [
     b"/healthy",
     b"/healthz",
     b"/ready",
+    b"/readyz",
+    b"/livez",
+    b"/ping",
+];
+
+/// Ends of paths at which storages take metrics as OTLP, VictoriaMetrics' imports, Influx or OpenTSDB.
+const IMPORT_PATHS: [&[u8]; 8] = [
+    b"/v1/metrics",
+    b"/api/v1/import",
+    b"/import/prometheus",
+    b"/import/csv",
+    b"/import/native",
+    b"/influx/write",
+    b"/api/v2/write",
+    b"/api/put",
 ];
 
 /// Ends of paths at which receivers take nothing but remote write: Prometheus and VictoriaMetrics,
@@ -99,30 +117,35 @@ impl BodyKind {
             None => BodyKind::Other,
         }
     }
-
-    /// Like [`BodyKind::of`], for the first bytes of a request whose head may be malformed.
-    pub fn of_refused(bytes: &[u8]) -> BodyKind {
-        let mut room = header_room();
-        if let Ok(Some(head)) = Head::parse(bytes, &mut room) {
-            return BodyKind::of(&head);
-        }
-        let bytes = bytes.to_ascii_lowercase();
-        let has = |part: &&[u8]| memchr::memmem::find(&bytes, &part.to_ascii_lowercase()).is_some();
-        let mut signs =
-            [WRITE_VERSION_HEADER, VICTORIA_METRICS_VERSION_HEADER].into_iter().chain(WRITE_PATHS);
-        if has(&&b"POST "[..]) && signs.any(|it| has(&it)) {
-            BodyKind::UnknownWrite
-        } else {
-            BodyKind::Other
-        }
-    }
 }
 
 impl Intent {
     pub fn of(head: &Head<'_>, kind: BodyKind) -> Intent {
-        let is_write = kind != BodyKind::Other
-            || head.framing != Framing::Length(0) && !has_path(head.target, &READ_PATHS);
-        if is_write { Intent::Write } else { Intent::Read }
+        if kind != BodyKind::Other {
+            Intent::Metrics
+        } else if head.framing == Framing::Length(0)
+            || ["GET", "HEAD", "OPTIONS"].contains(&head.method)
+            || has_path(head.target, &READ_PATHS)
+        {
+            Intent::Read
+        } else if has_path(head.target, &IMPORT_PATHS) {
+            Intent::Metrics
+        } else {
+            Intent::Unknown
+        }
+    }
+
+    /// Like [`Intent::of`], for the first bytes of a request whose head may be malformed.
+    pub fn of_refused(bytes: &[u8]) -> Intent {
+        let mut room = header_room();
+        if let Ok(Some(head)) = Head::parse(bytes, &mut room) {
+            return Intent::of(&head, BodyKind::of(&head));
+        }
+        let bytes = bytes.to_ascii_lowercase();
+        let has = |part: &[u8]| memchr::memmem::find(&bytes, &part.to_ascii_lowercase()).is_some();
+        let headers = [WRITE_VERSION_HEADER, VICTORIA_METRICS_VERSION_HEADER];
+        let mut signs = headers.into_iter().chain(WRITE_PATHS).chain(IMPORT_PATHS);
+        if has(b"POST ") && signs.any(has) { Intent::Metrics } else { Intent::Unknown }
     }
 }
 

@@ -15,13 +15,18 @@ fn write_with(lines: &str) -> Vec<u8> {
     request("a", 1, lines, &scrape(&["one"], now_ms()))
 }
 
+/// Returns a request with a body that is not remote write.
+fn post_to(path: &str) -> Vec<u8> {
+    replaced(&push(1, b"x"), "/api/v1/write", path)
+}
+
 fn replaced(request: &[u8], old: &str, new: &str) -> Vec<u8> {
     let at = find(request, old.as_bytes()).expect("the request has it");
     [&request[..at], new.as_bytes(), &request[at + old.len()..]].concat()
 }
 
 #[test]
-fn each_4xx_of_our_own_to_remote_write_is_a_loss_and_to_another_request_none() {
+fn each_4xx_of_our_own_to_metrics_is_a_loss_and_to_another_request_none() {
     let (endpoint, folder) = (Endpoint::storage(), Authority::new());
     let hash = bcrypt::hash("secret", 4).expect("a hash");
     let web = folder.file("web.yml", &format!("basic_auth_users:\n  ann: {hash}\n"));
@@ -43,6 +48,8 @@ fn each_4xx_of_our_own_to_remote_write_is_a_loss_and_to_another_request_none() {
     }
     let refused = [
         (401, write_with("")),
+        (401, post_to("/api/v1/otlp/v1/metrics")),
+        (415, replaced(&post_to("/api/v1/import"), "Host:", &format!("{login}Host:"))),
         (401, write_with("Authorization: Basic YW5uOm9sZA==\r\n")),
         (400, with("Host: second")),
         (400, with("No colon")),
@@ -78,6 +85,16 @@ fn an_endpoints_4xx_to_a_write_in_an_unknown_format_is_a_loss() {
 }
 
 #[test]
+fn an_endpoints_4xx_to_metrics_in_another_protocol_is_a_loss_and_to_a_strangers_post_none() {
+    let endpoint = Endpoint::start(|_| b"HTTP/1.1 400 No\r\nContent-Length: 2\r\n\r\nno".to_vec());
+    let proxy = with_admin(&endpoint);
+    for path in ["/login", "/v1/metrics", "/influx/write", "/api/v1/import/prometheus"] {
+        assert_eq!(proxy.connect().ask(&post_to(path)).status, 400);
+    }
+    await_status(&proxy, |it| it["missing"]["requests"] == 3);
+}
+
+#[test]
 fn a_health_check_on_the_data_port_is_no_source_beside_writers_and_keeps_none_alive() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin_and(&endpoint, |cli| {
@@ -87,9 +104,11 @@ fn a_health_check_on_the_data_port_is_no_source_beside_writers_and_keeps_none_al
     let check = |query: &str| {
         let request = format!("GET /-/healthy{query} HTTP/1.1\r\nHost: a\r\n\r\n");
         assert!(proxy.connect().ask(request.as_bytes()).status < 300);
-        let request =
-            format!("POST /-/ready{query} HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{{}}");
-        assert!(proxy.connect().ask(request.as_bytes()).status < 300);
+        for line in ["POST /-/ready", "POST /ping", "GET /"] {
+            let request =
+                format!("{line}{query} HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{{}}");
+            assert!(proxy.connect().ask(request.as_bytes()).status < 300);
+        }
     };
     let checks = || ["?highlander_weight=9", "?highlander_source=a&highlander_weight=1"].map(check);
     check("?highlander_weight=9");
@@ -110,7 +129,7 @@ fn a_health_check_on_the_data_port_is_no_source_beside_writers_and_keeps_none_al
 }
 
 #[test]
-fn an_error_of_the_network_is_told_with_address_and_reason() {
+fn an_error_of_the_network_is_reported_with_address_and_reason() {
     let silent = Endpoint::raw(|_stream, _| std::thread::sleep(PATIENCE));
     for (endpoint, [operation, reason]) in [
         (Endpoint::nowhere(), ["can't be reached: dial", "connection refused"]),
