@@ -65,9 +65,7 @@ impl Compared<'_> {
         window: &Range<i64>,
         mut good_scrapes: impl FnMut(usize) -> Result<Vec<i64>, E>,
     ) -> Result<Vec<(Finding, i64)>, E> {
-        let intervals =
-            self.replicas.iter().filter_map(|it| interval_of(it.iter().map(|it| it.time)));
-        let interval = intervals.min().unwrap_or(UNKNOWN_INTERVAL_MS);
+        let interval = self.interval();
         let mut found = self.surplus(interval);
         for (gap, time) in
             self.empty_rounds(interval).into_iter().filter(|(_, it)| window.contains(it))
@@ -87,11 +85,21 @@ impl Compared<'_> {
         Ok(found)
     }
 
+    fn interval(&self) -> i64 {
+        let intervals =
+            self.replicas.iter().filter_map(|it| interval_of(it.iter().map(|it| it.time)));
+        intervals.min().unwrap_or(UNKNOWN_INTERVAL_MS)
+    }
+
     /// Returns whether the series, taken as a counter, has another total on each replica.
     pub fn has_own_totals(&self) -> bool {
+        let gap = self.interval() * 3 / 2;
         let is_apart = |sample: &Sample, other: &[Sample]| {
             let next = other.partition_point(|it| it.time < sample.time);
-            let [before, after] = [other.get(next.checked_sub(1)?)?.value, other.get(next)?.value];
+            let around = [other.get(next.checked_sub(1)?)?, other.get(next)?];
+            // The value may have been anything in a hole.
+            (around[1].time - around[0].time <= gap).then_some(())?;
+            let [before, after] = around.map(|it| it.value);
             let slack = RISES_APART_MIN * (after - before);
             Some(after >= before && !(before - slack..=after + slack).contains(&sample.value))
         };
@@ -293,5 +301,15 @@ mod tests {
             Compared { stored: &[], replicas: &[of(0, 0.0), of(4_000, offset)] }.has_own_totals()
         };
         assert_eq!([0.0, -30_000.0, 200_000.0].map(has_own_totals), [false, false, true]);
+    }
+
+    #[test]
+    fn a_value_that_changes_in_a_hole_of_one_replica_is_no_total_of_the_other() {
+        let sample = |second: i64| Sample {
+            time: second * 1000,
+            value: if (30..70).contains(&second) { 7.0 } else { 5.0 },
+        };
+        let replicas = [[0, 15, 75, 90, 105], [19, 34, 49, 64, 79]].map(|it| it.map(sample).into());
+        assert!(!Compared { stored: &[], replicas: &replicas }.has_own_totals());
     }
 }
