@@ -49,6 +49,9 @@ here, and not in the pod.
 {{- if has $key (list "url" "token_url") -}}
 {{- include "highlander.url" (list $path $value) -}}
 {{- end -}}
+{{- if and (eq $key "proxy_url") (contains "://" (toString $value)) (not (regexMatch "^(?i)\\s*http://" (toString $value))) -}}
+{{- fail (print $path " must begin with http://") -}}
+{{- end -}}
 {{- if has $key (list "write_relabel_configs" "convert_nhcb_to_classic") -}}
 {{- if $value -}}
 {{- fail (print $path " would change the data: leave it in the remoteWrite of the Prometheus that sends") -}}

@@ -19,7 +19,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
-{{- with .Values.commonLabels }}
+{{- with omit (.Values.commonLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/version" "app.kubernetes.io/managed-by" "helm.sh/chart" }}
 {{ toYaml . }}
 {{- end }}
 {{- end -}}
@@ -95,7 +95,25 @@ cluster_lease_password_file cluster_mode cluster_copies cluster_settle remote_wr
 {{- if and (eq $key "remote") (ne (toString $value | lower) "none") -}}
 {{- include "highlander.url" (list "config.remote" $value) -}}
 {{- end -}}
+{{- if and (eq $key "cluster_lease") $value (not (contains "://" (toString $value))) -}}
+{{- fail "config.cluster_lease must begin with etcd:// or etcds://" -}}
+{{- end -}}
+{{- if eq $key "remote_write" -}}
+{{- range $number, $given := $value -}}
+{{- include "highlander.section" (dict "given" $given "out" dict "kind" "stanza" "path" (printf "config.%s[%d]" $typed $number) "result" (dict "sources" list)) -}}
+{{- end -}}
+{{- end -}}
 {{- $_ := set $config $key $value -}}
+{{- end -}}
+{{- /* The program takes either `remote` with its options, or `remote_write`. */ -}}
+{{- if $config.remote -}}
+{{- $_ := unset $config "remote_write" -}}
+{{- else -}}
+{{- range $key, $value := omit $config "remote_write" "remote_timeout" -}}
+{{- if and $value (hasPrefix "remote_" $key) -}}
+{{- fail (print "config." $key " needs config.remote: write basicAuth and tlsConfig under remoteWrite") -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 {{- with dig "limits" "memory" "" (.Values.resources | default dict) -}}
 {{- $hold := include "highlander.bytes" (list $config.hold_memory 1024) | float64 -}}

@@ -30,7 +30,7 @@ spec:
     metadata:
       labels:
         {{- include "highlander.selector" . | nindent 8 }}
-        {{- with merge (deepCopy (.Values.podLabels | default dict)) (.Values.commonLabels | default dict) }}
+        {{- with omit (merge (deepCopy (.Values.podLabels | default dict)) (.Values.commonLabels | default dict)) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:

@@ -270,6 +270,11 @@ fn a_value_that_would_stop_the_pod_fails_the_installation() {
         ("remoteWrite[0].sigv4.accessKey.name=aws", "accessKey can't refer to a Secret"),
         ("config.hold_windw=1m", "config.hold_windw is no key"),
         ("config.remote=storage:8428", "config.remote must begin with http://"),
+        ("config.remote_user=ann", "config.remote_user needs config.remote"),
+        ("config.remote_write[0].url=storage:8428", "remote_write[0].url must begin with http://"),
+        ("config.remote_write[0].urll=http://a", "config.remote_write[0].urll is no key"),
+        ("config.cluster_lease=etcd:2379", "config.cluster_lease must begin with etcd://"),
+        ("remoteWrite[0].proxyUrl=socks5://a", "proxyUrl must begin with http://"),
         ("remoteWrite[0].url=storage:8428/w", "remoteWrite[0].url must begin with http://"),
         ("remoteWrite[0].oauth2.tokenUrl=login/token", "tokenUrl must begin with http://"),
         ("holdMemory=1.5GiB", "holdMemory 1.5GiB is above resources.limits.memory 1Gi"),
@@ -359,6 +364,7 @@ fn the_operators_references_and_the_usual_values_of_charts_are_taken() {
     }]);
     let values = [
         "commonLabels.team=a,service.annotations.lb=inner,service.labels.own=b",
+        r"commonLabels.app\.kubernetes\.io/name=other",
         "podSecurityContext.runAsUser=1000,securityContext.readOnlyRootFilesystem=false",
         "prometheusRule.enabled=true,prometheusRule.runbookUrl=https://wiki/run,config.logLevel=debug",
     ];
@@ -367,6 +373,7 @@ fn the_operators_references_and_the_usual_values_of_charts_are_taken() {
     assert!(is_good && text.contains("runbook_url: https://wiki/run#highlanderdown"), "{text}");
     let all = Vec::from_iter(documents(&text).into_iter().filter(Value::is_object));
     assert!(all.iter().all(|it| it["metadata"]["labels"]["team"] == "a"));
+    assert!(!text.contains("name: other"), "the pods would not match their selector");
     let (service, pod) = (&one_of(&all, "Service", "highlander")["metadata"], pod_of(&all));
     assert_eq!(
         json!([
@@ -379,6 +386,14 @@ fn the_operators_references_and_the_usual_values_of_charts_are_taken() {
         json!(["inner", "b", 1000, true, false])
     );
     let (code, output) = Pod::new(&all, "chart-references", &key()).check();
+    assert_eq!(code, Some(0), "{output}");
+}
+
+#[test]
+fn a_remote_under_config_replaces_the_default_endpoint() {
+    let (is_good, text) = helm(&["template", "highlander"], &["config.remote=http://storage:1"]);
+    assert!(is_good, "{text}");
+    let (code, output) = Pod::new(&documents(&text), "chart-remote", &key()).check();
     assert_eq!(code, Some(0), "{output}");
 }
 
