@@ -92,6 +92,33 @@ fn a_health_check_on_the_data_port_hides_neither_a_dead_standby_nor_a_dead_pair(
     });
 }
 
+#[test]
+fn a_replica_that_finds_its_targets_late_leaves_no_alert_for_its_former_seat() {
+    let stage = Stage::set("late-targets", SERIES, Kind::OldVictoria, &[]);
+    let config = |(name, number, weight): (&str, u64, u32), jobs: &[&str]| {
+        let job = |job| {
+            format!(
+                "- {{job_name: {job}, scrape_interval: 2s, metrics_path: /replica/{number}, \
+                 static_configs: [{{targets: ['127.0.0.1:{}']}}]}}\n",
+                stage.target.port()
+            )
+        };
+        let jobs = String::from_iter(jobs.iter().map(job));
+        format!("scrape_configs:\n{jobs}{}", write_entry(&stage, name, weight))
+    };
+    let (a, b) = (("a", HEAVY, 50), ("b", LIGHT, 10));
+    let _first = Prometheus::start_with(&stage.dir, "a", &config(a, &["load"]));
+    stage.proxy.await_election(1, 2 * FIRST_PUSH_MAX);
+    let second = Prometheus::start_with(&stage.dir, "b", &config(b, &["itself"]));
+    let own_seat = r#"highlander_promoted_info{group=~".*#2"}"#;
+    stage.signals.assert_soon(own_seat, 2 * SAID_WITHIN);
+    second.reload(&config(b, &["load"]));
+    stage.signals.assert_soon(&format!("up == 1 unless on () {own_seat}"), 2 * SAID_WITHIN);
+    // The alerts are evaluated some seconds after the scrape.
+    thread::sleep(SETTLED);
+    stage.signals.assert_quiet();
+}
+
 fn proxy_to(dir: &Path, remote: &str) -> Proxy {
     let address = SocketAddr::new(LOCAL, free_port());
     let args = ["--listen", &address.to_string(), "--remote", remote].map(String::from).into();

@@ -27,9 +27,8 @@ use crate::target::now_ms;
 
 /// Long enough that a busy machine does not make a scrape fail, or leave one out.
 const INTERVAL_MS: i64 = 5_000;
-/// After the standby's first push the intervals and the replicas are known within this time.
-const WARM: Duration = Duration::from_secs(30);
-const WATCHED: Duration = Duration::from_secs(45);
+/// The comparison begins with the standby's first sample.
+const WATCHED: Duration = Duration::from_secs(60);
 const PODS: i64 = 20;
 const POD_STAYS_MS: i64 = 17_000;
 
@@ -139,7 +138,8 @@ fn while_the_promoted_replica_is_well_the_storage_equals_its_direct_copy_and_the
         running
     });
     let _replicas = Vec::from_iter(replicas);
-    thread::sleep(WARM);
+    let joined = pushed.record().into_values().flatten().filter(|it| it.replica == Some(1));
+    let joined = joined.map(|it| it.time).min().expect("it has pushed");
 
     let sum = |name: &str| -> f64 {
         let page = http::get(admin.port(), "/metrics").expect("its metrics");
@@ -148,9 +148,8 @@ fn while_the_promoted_replica_is_well_the_storage_equals_its_direct_copy_and_the
             .filter_map(|it| it.rsplit(' ').next()?.parse::<f64>().ok())
             .sum()
     };
-    let (from, filled) = (now_ms(), sum("highlander_source_samples_filled_total"));
     thread::sleep(WATCHED);
-    let period = from..now_ms();
+    let period = joined..now_ms();
     let look = || [&direct, &proxied].map(|it| samples(it, &period));
     let [directly, through] = arrived(Duration::from_secs(15), look, |[one, other]| one != other);
     note(
@@ -169,7 +168,7 @@ fn while_the_promoted_replica_is_well_the_storage_equals_its_direct_copy_and_the
             .all(|it| count(&through, it) > 20)
     );
     assert!(count(&samples(&pushed, &period), "targets_down") > 0, "the standby has failed");
-    assert_eq!(sum("highlander_source_samples_filled_total"), filled);
+    assert_eq!(sum("highlander_source_samples_filled_total"), 0.0);
     assert_eq!(sum("highlander_source_samples_missed_total"), 0.0);
     assert_eq!(storage.metric("prometheus_tsdb_out_of_order_samples_total"), 0.0);
     // The standby's failing target is a fault of its own.

@@ -170,6 +170,19 @@ fn an_action_is_sent_as_a_post_with_encoded_names_and_its_answer_is_shown_as_tex
 }
 
 #[test]
+fn losses_are_acknowledged_with_a_click() {
+    let fake = Fake::start(scene::document(30));
+    let browser = Browser::start(&fresh_dir("browser-acknowledge"));
+    browser.open(&fake.url());
+    browser.until("!document.querySelector('#acknowledge').hidden");
+    browser.click("#acknowledge");
+    browser.click("#ask-yes");
+    browser.until("document.querySelector('#ask-answer').textContent");
+    let actions = fake.actions();
+    assert!(matches!(&actions[..], [it] if it.starts_with("POST /-/acknowledge")), "{actions:?}");
+}
+
+#[test]
 fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
     let fake = Fake::start(fake::many(500, 0));
     let browser = Browser::start(&fresh_dir("browser-many"));
