@@ -612,7 +612,7 @@ mod tests {
     }
 
     #[test]
-    fn no_fault_of_a_command_line_tells_a_password() {
+    fn no_fault_of_a_command_line_reveals_a_password() {
         let cases: [(&[&str], &str); 7] = [
             (&["--remote-pasword=geheim"], "Unrecognized argument: --remote-pasword: did you"),
             (&["-p=geheim", "-p=geheim"], "-p is given twice"),

@@ -71,7 +71,7 @@ fn status(name: &GroupName, term: u64, last: u8) -> GroupStatus {
 }
 
 #[test]
-fn the_first_in_order_claims_a_new_group_and_the_others_tell_it_of_one() {
+fn the_first_in_order_claims_a_new_group_and_the_others_announce_one_to_it() {
     let name = group_of(1);
     let mut first = one(1, 3, LeaseRequirement::NotRequired);
     first.on_group_added(&name, NOW);
@@ -521,7 +521,7 @@ fn a_group_that_this_node_leads_and_nobody_comes_to_is_given_up_after_a_while() 
 }
 
 #[test]
-fn groups_are_bounded_and_forgotten_when_nobody_tells_of_them() {
+fn groups_are_bounded_and_forgotten_when_nobody_announces_them() {
     let mut one = one(1, 3, LeaseRequirement::NotRequired);
     for number in 0..2 * GROUP_STATUSES_MAX {
         one.on_status(status(&group(&number.to_string()), 1, 2), NOW);

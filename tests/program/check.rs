@@ -150,7 +150,7 @@ fn an_output_that_takes_nothing_is_no_success_and_no_panic() {
 }
 
 #[test]
-fn flags_win_and_a_start_tells_the_same_faults() {
+fn flags_win_and_a_start_reports_the_same_faults() {
     let folder = scratch("check-flags");
     fs::write(folder.join("a.yml"), "health_tick: soon\nlisten: nowhere\n").expect("a new file");
     let output = run(&folder, &["--config", "a.yml"]);

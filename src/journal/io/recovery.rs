@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use crate::base::limits::LARGE_BODIES_BYTES_MAX;
 use crate::base::source_key::SourceKey;
+use crate::base::text::counted;
 use crate::base::time::UnixMillis;
 use crate::election::group_state::GroupRegistry;
 use crate::election::group_state::GroupState;
@@ -80,8 +81,8 @@ pub fn open<D: Disk>(
         }
     }
     if let dropped @ 1.. = all - taken.len() {
-        warnings
-            .push(format!("{dropped} records beyond --max-groups or --max-sources are dropped"));
+        let records = counted(dropped as u64, "record");
+        warnings.push(format!("dropped {records} beyond --max-groups or --max-sources"));
     }
     Ok(OpenedHoldDir { dir, space, records: taken, held, warnings })
 }

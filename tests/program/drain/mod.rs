@@ -5,6 +5,6 @@ mod backlog;
 mod child;
 mod kill;
 mod order;
+mod outages;
 mod rig;
 mod sink;
-mod trouble;

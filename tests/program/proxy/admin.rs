@@ -64,7 +64,7 @@ pub fn promtool(metrics: &str) -> (bool, String) {
 }
 
 #[test]
-fn metrics_tell_what_was_done_and_promtool_finds_nothing_to_say() {
+fn metrics_report_what_was_done_and_promtool_finds_nothing_to_say() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin(&endpoint);
     let mut client = proxy.connect();
@@ -99,7 +99,7 @@ fn metrics_tell_what_was_done_and_promtool_finds_nothing_to_say() {
 }
 
 #[test]
-fn the_status_tells_who_is_promoted_who_is_not_and_what_a_hand_over_cost() {
+fn the_status_reports_who_is_promoted_who_is_not_and_what_a_hand_over_cost() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin_and(&endpoint, |cli| {
         cli.health_tick = Some("200ms".into());

@@ -246,7 +246,7 @@ fn the_page_of_a_node_leads_to_the_one_that_leads() {
 }
 
 #[test]
-fn each_node_tells_of_the_leaders_losses_which_outlive_it_and_of_its_end() {
+fn each_node_reports_the_leaders_losses_which_outlive_it_and_of_its_end() {
     let (storage, ports) = (Storage::start(|_| Verdict::refuse(400, "limit of series")), ports(2));
     let mut nodes = Vec::from([0, 1].map(|place| {
         with_admin_and(&storage.endpoint, |cli| {

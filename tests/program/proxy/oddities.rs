@@ -1,4 +1,4 @@
-//! Oddities of endpoints and replicas as an operator is told of them: in the log, and in the status.
+//! Oddities of endpoints and replicas as they are reported: in the log, and in the status.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -129,7 +129,7 @@ fn replicas_that_differ_in_a_label_are_reported_with_the_flag_that_takes_it_out(
 }
 
 #[test]
-fn the_log_tells_when_an_endpoint_begins_and_stops_to_refuse() {
+fn the_log_reports_when_an_endpoint_begins_and_stops_to_refuse() {
     let statuses = [("bad", 400), ("denied", 401), ("down", 503)];
     let storage =
         storage::Storage::start(move |got| match statuses.iter().find(|it| got.has(it.0)) {
