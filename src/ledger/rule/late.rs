@@ -84,8 +84,7 @@ impl Rule<'_> {
             && !sample.is_passed_over
             && !self.is_before_first(link)
             && !self.is_passed_by_owner(link)
-            && !self.is_preferred_authoritative(link)
-            && self.stored.filled.is_none_or(is_after);
+            && !self.is_preferred_authoritative(link);
         let gap = || self.gaps.gap_containing(sample.series, sample.time, interval);
         // The gap before the stale marker of a failed scrape is still open-ended.
         let is_in_open_gap = || {

@@ -16,7 +16,6 @@ impl Rule<'_> {
     /// Only a better source can overrule the marker of a good scrape.
     pub(super) fn goes_on(&self, link: Link) -> bool {
         match self.marker_scrape_presence(link, self.held.stamp(link)) {
-            _ if self.held[link.request].is_own => false,
             Presence::Missed => self.has_value_after(link, |_| true),
             Presence::Scraped { .. } | Presence::Unknown(..) => self
                 .better_sources(link)

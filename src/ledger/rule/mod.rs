@@ -138,7 +138,7 @@ impl Rule<'_> {
     pub fn is_covered(&self, link: Link) -> bool {
         let sample = self.held.stamp(link);
         let Some(newest) = self.stored.newest else {
-            return sample.is_marker() && self.goes_on(link) || self.is_untracked_and_sent(link);
+            return self.is_untracked_and_sent(link);
         };
         if self.is_passed_by_owner(link) {
             return true;
@@ -260,7 +260,6 @@ impl Rule<'_> {
         let waits = next.is_none().then(|| self.waits_for_owed(link, better, now));
         let is_missed = || {
             !self.has_own_timestamps(link)
-                || sample.is_marker()
                 || is_taken_over
                 || self.has_two_values_before(link, next)
         };
@@ -298,9 +297,7 @@ impl Rule<'_> {
         if kind == Kind::Down || up.log(own).is_some_and(has_failed) {
             return Some(passed);
         }
-        let is_lasting = until - since >= self.waits.window_ms();
-        // The first round may have been filled as a missed scrape.
-        if is_lasting || fill.is_some_and(|it| it.time() > since + interval.gap) {
+        if until - since >= self.waits.window_ms() {
             return None;
         }
         let waits = self.waits_for_targets(link, interval, now);

@@ -59,9 +59,7 @@ impl Rule<'_> {
                 let end = self.round_end(self.held[oldest].time, interval);
                 let round =
                     later.take_while(|it| self.held[*it].time <= end && !self.ends_on_purpose(*it));
-                let values = round.filter(|it| {
-                    self.held[*it].kind != Kind::StaleMarker && !self.is_round_already_stored(*it)
-                });
+                let values = round.filter(|it| self.held[*it].kind != Kind::StaleMarker);
                 let rank = |it: &Link| {
                     let HeldSample { time, kind, .. } = self.held[*it];
                     (kind == Kind::Down, self.sources.rank_at(self.held[it.request].source, time))

@@ -19,10 +19,8 @@ impl Rule<'_> {
         let half = self.interval(link).map_or(0, Interval::half);
         let is_hindered = Some(time - half) <= source.retries.lost_until.max(source.denied_until);
         let said = next.or(self.series.newest_of(better));
-        let has_failed = said.is_some_and(|it| {
-            self.targets.is_from_failed_scrape(it, self.series.estimator)
-                && !self.targets.is_target_dropped_at(scope, it)
-        });
+        let has_failed =
+            said.is_some_and(|it| self.targets.is_from_failed_scrape(it, self.series.estimator));
         match next.filter(|it| it.is_marker() && it.time() <= self.replaceable_until(link)) {
             _ if source.is_denied => Presence::Missed,
             _ if self.is_preferred_authoritative(link) => Presence::Scraped { resumed: None },
@@ -65,9 +63,8 @@ impl Rule<'_> {
         // The better source's last scrape before a gap also counts for the following half interval,
         // even for series that it lacks. This applies only to the preferred source, because another
         // standby's scrape may never be stored.
-        let may_be_covered = !is_early
-            && !next.is_some_and(Stamp::is_marker)
-            && better == self.sources.preferred_source(sample.source(), sample.time());
+        let may_be_covered =
+            !is_early && better == self.sources.preferred_source(sample.source(), sample.time());
         PresenceQuery {
             sample,
             better,
@@ -92,14 +89,12 @@ impl Rule<'_> {
             .chain(link)
             .take(SEARCHED_MAX)
             .filter(|it| self.held[it.request].source == source);
-        let is_open = || self.continued_value(link, source).is_some();
         match newest.time() >= self.held[link].time {
-            true if self.is_preferred_authoritative(link) => is_open(),
+            true if self.is_preferred_authoritative(link) => {
+                self.continued_value(link, source).is_some()
+            }
             true if self.may_be_inherited_round(link) => true,
             true => later.next().is_none_or(|it| self.held[it].follows_value),
-            false if self.is_preferred_authoritative(link) => {
-                is_open() && self.held[link].kind == Kind::StaleMarker
-            }
             // A restart or a reload may have renamed the series.
             false => {
                 !newest.is_marker()

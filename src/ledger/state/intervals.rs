@@ -29,8 +29,6 @@ const JITTER_PARTS: i64 = 10;
 const SHORT_IGNORED: u8 = 2;
 /// Timestamps that must match a scrape for a series to count as scraped. One may match by chance.
 const MATCHES_MIN: u8 = 2;
-/// Lets a scraped series survive one mismatch, such as the zero inserted before a new counter.
-const MATCHES_MAX: u8 = MATCHES_MIN + 1;
 
 /// A duration in 16 bits. Zero means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -142,27 +140,19 @@ impl IntervalEstimator {
         // A slow rule may be evaluated at the very moment of a scrape.
         let is_next = target_interval == 0 || 2 * ms <= 3 * target_interval || self.is_scraped();
         let matches = match matches_scrape_times {
-            Some(true) if is_next => (self.matches() + 1).min(MATCHES_MAX),
+            Some(true) if is_next => (self.matches() + 1).min(MATCHES_MIN),
             Some(false) => self.matches().saturating_sub(1),
             Some(true) | None => self.matches(),
         };
-        let ms = if matches_scrape_times == Some(true) && is_next && target_interval > 0 {
-            target_interval
-        } else {
-            ms
-        };
         let (new, shortest) = (Span::of(ms), self.shortest());
         let is_odd = !new.is_whole() && shortest.is_whole();
-        // An estimate far below the target's interval may stem from an outlier, such as the zero
-        // inserted before a new counter.
-        let may_miss = shortest.ms().is_some_and(|it| {
-            2 * it >= target_interval || shortest.is_whole() && ms > target_interval
-        });
         let (short_distances, distances) = match matches_scrape_times {
             Some(_) if matches >= MATCHES_MIN && target_interval > 0 => {
                 (0, u64::from(Span::of(target_interval).0) * EACH_DISTANCE)
             }
-            _ if spans_gap && new > shortest && may_miss => (self.short_distances(), self.0),
+            _ if spans_gap && new > shortest && shortest.ms().is_some() => {
+                (self.short_distances(), self.0)
+            }
             // Ignore a shorter distance until it recurs. An unconfirmed estimate may span missed
             // scrapes, so it ignores only distances that look off schedule.
             _ if new < shortest
@@ -186,8 +176,7 @@ impl IntervalEstimator {
         std::array::from_fn(|age| Span((self.0 >> (age * DISTANCE_BITS)) as u16 & DISTANCE_MAX))
     }
 
-    /// Returns a score from 0 to 3 for how well recent timestamps have matched the target's
-    /// scrapes.
+    /// Returns a score for how well recent timestamps have matched the target's scrapes.
     #[inline(always)]
     fn matches(self) -> u8 {
         (self.0 >> (4 * DISTANCE_BITS)) as u8 & 3
@@ -331,7 +320,6 @@ mod tests {
         assert_eq!([(); 2].map(|()| on(60_000, Some(true)).1), [false; 2]);
         assert_eq!([(); 2].map(|()| on(15_000, Some(true)).1), [false, true]);
         assert_eq!([(); 4].map(|()| on(60_000, Some(true))), [(Some(15_000), true); 4]);
-        assert_eq!(on(300, Some(false)), (Some(15_000), true));
         assert!(!on(11_000, Some(false)).1);
     }
 }

@@ -163,12 +163,10 @@ impl Scrapes {
         {
             return found;
         }
-        let is_open = question.stored.is_some_and(|it| {
-            !it.is_marker() && (it.source() != question.better || !log.is_first_discovery())
-        });
+        let is_open =
+            question.stored.is_some_and(|it| !it.is_marker() && it.source() != question.better);
         // Two sources discover a target at the same moment, and scrape it up to a round apart.
-        let is_new = !is_open && log.has_scraped();
-        if is_new && (log.began - interval.ms..log.began).contains(&time) {
+        if !is_open && (log.began - interval.ms..log.began).contains(&time) {
             return Presence::Scraped { resumed: None };
         }
         let (newest, kind) = log.newest();
@@ -301,11 +299,6 @@ impl ScrapeLog {
         self.stretches.first().is_none_or(|it| it.first >= self.began)
     }
 
-    /// Returns false if the source has sent only the target's final stale marker.
-    fn has_scraped(&self) -> bool {
-        self.newest() != (self.began, Kind::StaleMarker)
-    }
-
     pub fn last_stretch(&self) -> Option<GoodScrapeSpan> {
         self.stretches.last().copied()
     }
@@ -322,11 +315,6 @@ impl ScrapeLog {
     /// Returns the end of [`ScrapeLog::stretch_up_to`], which may lie after this time.
     pub fn last_good_up_to(&self, time: i64) -> Option<i64> {
         self.stretch_up_to(time).map(|it| it.last)
-    }
-
-    /// Returns how many milliseconds between `from` and `to` lie within runs of successful scrapes.
-    pub fn good_ms(&self, [from, to]: [i64; 2]) -> i64 {
-        self.stretches.iter().map(|it| (it.last.min(to) - it.first.max(from)).max(0)).sum()
     }
 
     /// Returns `Scraped` if any run of successful scrapes satisfies `is_meant`.

@@ -60,8 +60,6 @@ pub struct Stored {
     pub newest: Option<Stamp>,
     /// Time of the newest sample that is not a stale marker.
     pub value_time: Option<i64>,
-    /// Time of the last late sample in the batch being built.
-    pub filled: Option<i64>,
 }
 
 impl Stored {
@@ -69,8 +67,8 @@ impl Stored {
     pub fn with(self, sample: Stamp) -> Stored {
         let value_time = self.value_time.max(Some(sample.time()).filter(|_| !sample.is_marker()));
         match self.is_past(sample) {
-            true => Stored { value_time, filled: Some(sample.time()), ..self },
-            false => Stored { newest: Some(sample), value_time, ..self },
+            true => Stored { value_time, ..self },
+            false => Stored { newest: Some(sample), value_time },
         }
     }
 
@@ -185,7 +183,7 @@ impl Series {
             true => self.previous_value_time(),
             false => Some(newest.time()),
         });
-        Stored { newest: self.stored.some(), value_time, filled: None }
+        Stored { newest: self.stored.some(), value_time }
     }
 
     /// Returns the time of the last stored value before the newest sample.

@@ -148,15 +148,8 @@ impl Target {
         let is_known = logs.clone().any(|(_, log)| log.remembers(before.time()));
         let interval = found.map_or_else(|| self.interval(), |(it, _)| it.estimator.interval());
         let is_whole = |it| self.is_whole(before.source(), [before.time(), time], it);
-        // A series that is absent from two good scrapes has a longer interval than its target.
-        let is_slow = |interval: Interval| {
-            logs.clone().any(|(_, log)| log.good_ms([before.time(), time]) >= 2 * interval.ms)
-        };
-        let spans_gap =
-            interval.unpack().is_some_and(|it| is_whole(it) == Some(false) && !is_slow(it));
-        // The `up` of a scrape in a gap may have been lost.
-        let matches_scrape_times =
-            (found.is_some() || is_known && !spans_gap).then_some(found.is_some());
+        let spans_gap = interval.unpack().and_then(is_whole) == Some(false);
+        let matches_scrape_times = (found.is_some() || is_known).then_some(found.is_some());
         Timing {
             target_interval: interval.unpack().map_or(0, |it| it.ms),
             matches_scrape_times,
@@ -254,17 +247,7 @@ impl Targets {
         let (scope, sample, before) = key;
         let target = self.all.get_mut(scope.0 as usize).unwrap_or(&mut self.no_target);
         if !target.has_up() && !sample.is_marker() {
-            // Without an `up`, the target's interval comes from its series. Keep the shorter or
-            // more certain estimate: too long an interval hides failed scrapes, and an outlier
-            // shows false ones.
-            let is_certain = |it: IntervalEstimator| it.is_confirmed() && it.is_exact();
-            let stays = |it: &&Scrapes| {
-                it.minute == target.minute
-                    && it.estimator.interval().min(estimator.interval()) == it.estimator.interval()
-                    || is_certain(it.estimator) && !is_certain(estimator)
-            };
-            let known = target.scrapes.first().filter(|_| scope != Scope::NO_TARGET).filter(stays);
-            let estimator = known.map_or(estimator, |it| it.estimator);
+            // Without an `up`, the target's interval comes from its series.
             target.on_scrape(
                 SeriesIndex::NONE,
                 sample.source(),
