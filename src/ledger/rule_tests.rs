@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
+
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
@@ -52,8 +55,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Plays the requests that `scrape` gives for a source, a round and its second.
-    fn play(scrape: impl Fn(SourceId, i64, i64) -> Vec<Sample>) -> Pair {
+    fn new() -> Pair {
         let settings = LedgerSettings {
             hold_window: Millis(120_000),
             gap_wait: Millis(600_000),
@@ -66,6 +68,12 @@ impl Pair {
             Pair { ledger: GroupLedger::new(settings), now: Millis(0), bodies, stored, split: 0 };
         let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
         pair.ledger.on_election(&[A, B].map(source));
+        pair
+    }
+
+    /// Plays the requests that `scrape` gives for a source, a round and its second.
+    fn play(scrape: impl Fn(SourceId, i64, i64) -> Vec<Sample>) -> Pair {
+        let mut pair = Pair::new();
         for second in 0..16 * ROUNDS {
             pair.now = Millis(1000 * second as u64);
             pair.ledger.set_present(UnixMillis(1000 * second));
@@ -470,6 +478,44 @@ fn a_failed_scrape_ends_no_series_whose_own_timestamps_are_uneven() {
         }
     });
     assert_eq!(pair.seconds(7, 2), "146 158");
+}
+
+/// Plays a container that is renewed every 0.6 to 1.4 intervals, while some of `a`'s scrapes fail.
+/// Returns whether a stale marker is stored.
+fn ends_a_living_container(seed: u64) -> bool {
+    let mut dice = Xoshiro256PlusPlus::seed_from_u64(seed);
+    let interval = [1_000, 10_000][seed as usize % 2];
+    let mut renewals = vec![0];
+    for last in 0..80 {
+        renewals.push(renewals[last] + dice.random_range(interval * 6 / 10..interval * 14 / 10));
+    }
+    // docs/limits.md says what a failure costs before the interval is established.
+    let first_failed = dice.random_range(8..15);
+    let failed = first_failed..first_failed + dice.random_range(1..4);
+    let (mut pair, mut sent) = (Pair::new(), [None; 2]);
+    let phases = [0, dice.random_range(0..20) * interval / 20];
+    for now in (interval..40 * interval).step_by(interval as usize / 20) {
+        pair.now = Millis(now as u64);
+        pair.ledger.set_present(UnixMillis(now));
+        for (place, source) in
+            [(0, A), (1, B)].into_iter().filter(|it| now % interval == phases[it.0])
+        {
+            let at = |time, sample| Sample { time: UnixMillis(time), ..sample };
+            let fails = source == A && failed.contains(&(now / interval));
+            let newest = renewals.iter().copied().rfind(|it| *it < now).filter(|_| !fails);
+            let is_new = std::mem::replace(&mut sent[place], newest) != newest;
+            let sample = newest.map_or(at(now, marker(7, 0)), |it| at(it, value(7, 0)));
+            let up = at(now, if fails { down(0) } else { value(UP, 0) });
+            pair.push(source, is_new.then_some(sample).into_iter().chain([up]).collect());
+        }
+        pair.tick();
+    }
+    pair.stored.iter().any(|it| it.0.kind == Kind::StaleMarker)
+}
+
+#[test]
+fn a_failed_scrape_ends_no_living_container_whatever_its_timestamps() {
+    assert_eq!(Vec::from_iter((0..4_000).filter(|it| ends_a_living_container(*it))), [0; 0]);
 }
 
 #[test]

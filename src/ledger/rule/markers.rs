@@ -46,15 +46,19 @@ impl Rule<'_> {
             })
     }
 
-    /// Returns how far after a failed scrape's marker the next value may lie, in a series with uneven
-    /// timestamps of its own. Its interval is only its shortest distance, and a scrape may miss a value.
+    /// Returns how far after a failed scrape's marker the next value of an uneven series may lie.
     pub fn uneven_reach(&self, marker: Link) -> Option<i64> {
-        let estimator = self.series.estimator;
-        let is_uneven = !estimator.is_exact()
-            && self.targets.is_from_failed_scrape(self.held.stamp(marker), estimator);
-        let target =
-            self.targets.interval(self.held[marker].scope).unpack().filter(|_| is_uneven)?;
-        Some(2 * target.gap.max(self.interval(marker)?.gap))
+        let (stamp, estimator) = (self.held.stamp(marker), self.series.estimator);
+        self.uneven_distance_max(marker)
+            .filter(|_| self.targets.is_from_failed_scrape(stamp, estimator))
+    }
+
+    /// Returns how far apart two values may lie, if the series has uneven timestamps of its own. Its
+    /// interval is only its shortest distance, and a scrape may miss a value.
+    pub(super) fn uneven_distance_max(&self, link: Link) -> Option<i64> {
+        let is_uneven = !self.series.estimator.is_scraped() && !self.series.estimator.is_exact();
+        let target = self.targets.interval(self.held[link].scope).unpack().filter(|_| is_uneven)?;
+        Some(2 * target.gap.max(self.interval(link)?.gap))
     }
 
     /// Lets a stale marker wait for the `up` of its own scrape, unless it would be sent either way.

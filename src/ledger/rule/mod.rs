@@ -249,7 +249,8 @@ impl Rule<'_> {
             // It has never sent the series, or has ended it: dropped. If a filled scrape has started
             // the series, that gets a stale marker, unless the better source's next scrape has it.
             let interval_ms = self.interval(link).map_or(0, |it| it.ms);
-            let is_taken_up = next.is_some_and(|it| it.time() <= sample.time() + interval_ms);
+            let reach = self.uneven_distance_max(link).unwrap_or(interval_ms);
+            let is_taken_up = next.is_some_and(|it| it.time() <= sample.time() + reach);
             let ends = open.and_then(|stored| self.orphan_marker_time(link, stored, resumed));
             let goes = open.is_some() && (is_taken_up || sample.is_marker() && ends.is_none());
             let waits = self.waits_for_restart(link, better, next, now);
