@@ -21,6 +21,8 @@ const EACH_DISTANCE: u64 = DISTANCES / DISTANCE_MAX as u64;
 /// A distance within 1 % of a whole number of seconds is rounded to it. Intervals are configured in
 /// seconds, and the bounds of a round should not move with scrape jitter.
 const ALIGNED_PARTS: i64 = 100;
+/// A busy machine delays a scrape by so much, however short its interval is.
+const SCRAPE_DELAY_MS: i64 = 100;
 
 /// A deviation of up to a tenth of the interval counts as jitter.
 const JITTER_PARTS: i64 = 10;
@@ -39,7 +41,7 @@ impl Span {
     #[inline(always)]
     fn of(ms: i64) -> Span {
         let ms = ms.clamp(DISTANCE_UNIT_MS, i64::from(DISTANCE_MAX) * DISTANCE_UNIT_MS);
-        let whole = (ms + 500) / 1000 * 1000;
+        let whole = nearest_second(ms);
         let ms = if (ms - whole).abs() * ALIGNED_PARTS <= whole { whole } else { ms };
         Span(((ms + DISTANCE_UNIT_MS / 2) / DISTANCE_UNIT_MS) as u16)
     }
@@ -144,7 +146,9 @@ impl IntervalEstimator {
             Some(false) => self.matches().saturating_sub(1),
             Some(true) | None => self.matches(),
         };
-        let (new, shortest) = (Span::of(ms), self.shortest());
+        let whole = nearest_second(ms).max(1000);
+        let is_delayed = matches_scrape_times == Some(true) && (ms - whole).abs() < SCRAPE_DELAY_MS;
+        let (new, shortest) = (Span::of(if is_delayed { whole } else { ms }), self.shortest());
         let is_odd = !new.is_whole() && shortest.is_whole();
         let (short_distances, distances) = match matches_scrape_times {
             Some(_) if matches >= MATCHES_MIN && target_interval > 0 => {
@@ -247,6 +251,11 @@ impl IntervalEstimator {
     }
 }
 
+#[inline(always)]
+fn nearest_second(ms: i64) -> i64 {
+    ms.saturating_add(500) / 1000 * 1000
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -270,6 +279,15 @@ mod tests {
         assert_eq!(interval_after(&[600_300]), Some(Interval { ms: 600_000, gap: 900_000 }));
         let shortest = |ms| interval_after(&[ms]).map(|interval| interval.ms);
         assert_eq!([1, 252, 7_490, i64::MAX].map(shortest), [25, 250, 7_500, 819_000].map(Some));
+    }
+
+    #[test]
+    fn the_delayed_scrapes_of_a_busy_machine_leave_the_interval_certain() {
+        let mut up = IntervalEstimator::default();
+        [1_951, 1_943, 1_986, 2_080, 1_925]
+            .into_iter()
+            .for_each(|it| up.on_distance(it, Timing::OF_UP));
+        assert!(up.has_recurred() && up.interval() == PackedInterval::of(2_000));
     }
 
     #[test]
