@@ -249,7 +249,9 @@ fn miss_different_things(name: &'static str, nodes: usize) {
         assert!(cause.is_some(), "the 429 at {time} is none of the storage's: {given:?}");
     }
     let is_said = |it: &serde_json::Value| it["losses"].to_string().contains("throttled");
-    assert!(run.signals.statuses().iter().any(is_said), "the dropped requests are a loss");
+    // The proxy's own retries may have saved all that the replica has dropped.
+    let is_said = run.signals.statuses().iter().any(is_said);
+    assert!(is_said || !verdict.has_throttled_losses(), "the dropped requests are a loss");
     assert!(run.metric("highlander_source_samples_filled_total", "") > 0.0);
     for cause in ["rejected", "denied", "refused"] {
         let part = format!("cause=\"{cause}\"");

@@ -128,6 +128,11 @@ impl SceneVerdict {
         assert!(excused.map(|(_, count)| count).sum::<usize>() <= stored / 20, "{self}");
     }
 
+    /// Returns whether a 429 has cost the storage anything.
+    pub fn has_throttled_losses(&self) -> bool {
+        self.limits.contains_key(&Limit::Throttled)
+    }
+
     fn note(
         &mut self,
         series: &[&Witness],
@@ -184,8 +189,7 @@ impl SceneVerdict {
                 }
                 Finding::Doubled(_, sample) => (sample, series.limit_of(sample, &[])),
                 Finding::MissingMarker(sample) => {
-                    let is_dropped = |it: &Recorded| it.is_marker() && it.status == 429;
-                    (sample, series.pushed.iter().any(is_dropped).then_some(Limit::Throttled))
+                    (sample, series.has_dropped_marker().then_some(Limit::Throttled))
                 }
                 Finding::OutOfOrder { sample, .. } => (sample, None),
             };
@@ -207,6 +211,8 @@ impl SceneVerdict {
             if let Some(up) = series.acknowledged.iter().find(is_up) {
                 let limit =
                     series.limit_of(for_judge(up), lost).or(series.limit_of_round(for_judge(up)));
+                let is_off_schedule = series.follows_too_soon(for_judge(down));
+                let limit = limit.or(is_off_schedule.then_some(Limit::AfterPause));
                 self.note(&[series], down.time, limit, &"down, though a replica reached it");
             }
         }
@@ -247,7 +253,7 @@ impl SceneVerdict {
         let longest_ms = pauses.map(|two| two[1] - two[0]).max().unwrap_or(i64::MAX);
         let interval = versions[0].interval_ms();
         if versions.len() != 2
-            || doubled_ms > interval / 2
+            || doubled_ms > interval / 2 && !versions.iter().any(|it| it.has_dropped_marker())
             || empty_ms > interval * 3 / 2
             || longest_ms > interval * 5 / 2
         {
@@ -356,6 +362,12 @@ impl<'w> Witness<'w> {
         acknowledged.retain(Recorded::is_acknowledged);
         acknowledged.dedup_by_key(|it| (it.time, it.replica));
         Witness { labels, job, pushed, acknowledged, stored, deviations }
+    }
+
+    /// Returns whether a replica has dropped a stale marker after a 429, and none is stored.
+    fn has_dropped_marker(&self) -> bool {
+        self.pushed.iter().any(|it| it.is_marker() && it.status == 429)
+            && self.stored.last().is_some_and(|it| !it.is_marker())
     }
 
     /// Returns whether the other replica has no value in a sample's round.
