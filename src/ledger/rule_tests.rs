@@ -515,7 +515,9 @@ fn ends_a_living_container(seed: u64) -> bool {
 
 #[test]
 fn a_failed_scrape_ends_no_living_container_whatever_its_timestamps() {
-    assert_eq!(Vec::from_iter((0..4_000).filter(|it| ends_a_living_container(*it))), [0; 0]);
+    // In the listed seeds, the series has looked like one that only a fill had started.
+    let seeds = (0..4_000).chain([4_939, 6_223, 13_471, 14_066, 17_051]);
+    assert_eq!(Vec::from_iter(seeds.filter(|it| ends_a_living_container(*it))), [0; 0]);
 }
 
 #[test]
