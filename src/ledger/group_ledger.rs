@@ -415,7 +415,7 @@ impl GroupLedger {
     /// Settles the waiting samples of a series that are covered by what the endpoints have acknowledged.
     fn drop_covered(&mut self, index: SeriesIndex, now: Millis) {
         while let Some(link) = self.table[index].held.some() {
-            self.forget_future(link, false);
+            self.forget_future((index, link), false);
             let is_past = || self.table[index].stored().is_past(self.held.stamp(link));
             let follows = self.role == LedgerRole::Follows;
             match self.held[link].state {
@@ -446,17 +446,18 @@ impl GroupLedger {
     /// redundant. A source that lags behind an exporter whose clock is ahead sends current timestamps
     /// too. So the sample must have arrived after its source's future one (`is_step_back`), or be of a
     /// promoted source that has sent none.
-    fn forget_future(&mut self, link: Link, is_step_back: bool) {
-        let (HeldSample { series, time, .. }, source) =
-            (self.held[link], self.held[link.request].source);
+    #[inline(always)]
+    fn forget_future(&mut self, (index, link): (SeriesIndex, Link), is_step_back: bool) {
         let (series, future) =
-            (&mut self.table[series], self.present + 3 * CLOCK_AHEAD_TOLERANCE_MS);
+            (&mut self.table[index], self.present + 3 * CLOCK_AHEAD_TOLERANCE_MS);
+        let is_stored = series.stored().newest.is_some_and(|it| it.time() > future);
+        if !is_stored && !series.has_sample_after(future) {
+            return;
+        }
+        let (time, source) = (self.held[link].time, self.held[link.request].source);
         let is_wrong = match series.newest_of(source).is_some_and(|it| it.time() > future) {
             true => is_step_back && self.held.chain(link).all(|it| self.held[it].time <= future),
-            false => {
-                series.stored().newest.is_some_and(|it| it.time() > future)
-                    && self.sources.is_promoted(source)
-            }
+            false => is_stored && self.sources.is_promoted(source),
         };
         if is_wrong && time <= self.present + CLOCK_AHEAD_TOLERANCE_MS {
             series.forget_after(future, source);

@@ -657,7 +657,8 @@ fn after_a_failover_a_sources_own_older_samples_go_unless_the_other_has_filled_t
 fn a_new_leader_sends_no_older_sample_of_a_time_that_the_last_one_may_have_filled() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     scene.ledger.set_role(LedgerRole::Follows, scene.now);
-    scene.ledger.on_stored_elsewhere(B, &[sample(7, 52)], scene.now);
+    let sent = scene.ledger.on_sent_elsewhere(B, &[], scene.now);
+    scene.ledger.on_stored_elsewhere((B, sent), &[sample(7, 52)], scene.now);
     scene.ledger.set_present(UnixMillis(60_000));
     scene.ledger.set_role(LedgerRole::Leads, scene.now);
     scene.ledger.set_present(UnixMillis(200_000));
@@ -859,9 +860,9 @@ fn the_next_leader_sends_what_was_held_or_in_doubt_and_nothing_that_was_stored()
     let (mut scene, now) = (Scene::empty(), Millis(0));
     scene.ledger.set_role(LedgerRole::Follows, now);
     for second in [0, 16, 32] {
-        scene.ledger.on_sent_elsewhere(A, &[sample(7, second)], now);
+        let sent = scene.ledger.on_sent_elsewhere(A, &[sample(7, second)], now);
         if second < 32 {
-            scene.ledger.on_stored_elsewhere(A, &[sample(7, second)], now);
+            scene.ledger.on_stored_elsewhere((A, sent), &[sample(7, second)], now);
         }
     }
     [4, 20, 36, 52]
@@ -1253,8 +1254,8 @@ fn a_sample_in_doubt_keeps_its_round_though_a_follower_has_learned_too_long_an_i
     let (mut scene, now) = (Scene::empty(), Millis(0));
     scene.ledger.set_role(LedgerRole::Follows, now);
     for second in [0, 32] {
-        scene.ledger.on_sent_elsewhere(A, &[sample(7, second)], now);
-        scene.ledger.on_stored_elsewhere(A, &[sample(7, second)], now);
+        let sent = scene.ledger.on_sent_elsewhere(A, &[sample(7, second)], now);
+        scene.ledger.on_stored_elsewhere((A, sent), &[sample(7, second)], now);
     }
     scene.ledger.on_sent_elsewhere(B, &[sample(7, 46)], now);
     assert!(scene.push(A, 46).is_none());

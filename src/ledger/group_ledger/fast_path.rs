@@ -19,14 +19,14 @@ use crate::ledger::state::series::{SendState, Stamp};
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::samples::Kind;
 
-/// The `ScrapeCache` has 2 to this power entries. A scrape of cAdvisor has one timestamp for each
-/// container, and a node has a few hundred containers.
+/// The `ScrapeCache` has up to 2 to this power entries. A scrape of cAdvisor has one timestamp for
+/// each container, and a node has a few hundred containers.
 const CACHED_BITS: u32 = 8;
 
 /// Caches the interval estimate that results from a sample, for the duration of one request. The
 /// series of one scrape mostly have the same result.
 pub(super) struct ScrapeCache {
-    entries: [Option<(History, Effect)>; 1 << CACHED_BITS],
+    entries: Box<[Option<(History, Effect)>]>,
     /// The number of `up` samples so far. Each changes its target, and so invalidates the entries.
     pub ups: u32,
 }
@@ -46,14 +46,18 @@ struct History {
 type Effect = (IntervalEstimator, PackedInterval);
 
 impl ScrapeCache {
-    pub const EMPTY: ScrapeCache = ScrapeCache { entries: [None; 1 << CACHED_BITS], ups: 0 };
+    /// Makes the cache for a request with so many samples. A small one need not clear 14 KiB.
+    pub fn new(samples: usize) -> ScrapeCache {
+        let entries = (2 * samples).next_power_of_two().min(1 << CACHED_BITS);
+        ScrapeCache { entries: vec![None; entries].into(), ups: 0 }
+    }
 
     #[inline(always)]
     fn entry(&mut self, history: &History) -> &mut Option<(History, Effect)> {
         // Multiplying by the golden ratio in 64 bits moves all differences into the highest bits.
         let mixed = history.sample.time() ^ history.previous.time() << 24;
         let hash = (mixed as u64 ^ history.estimator.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        &mut self.entries[(hash >> (u64::BITS - CACHED_BITS)) as usize]
+        &mut self.entries[(hash >> (u64::BITS - CACHED_BITS)) as usize & (self.entries.len() - 1)]
     }
 }
 

@@ -69,11 +69,23 @@ impl GroupLedger {
         found.into_iter().for_each(|index| self.held[index].custody = Custody::Ledger);
     }
 
-    /// Records samples for which another process got a final response.
-    pub fn on_stored_elsewhere(&mut self, source: SourceId, samples: &[Sample], now: Millis) {
+    /// Records samples for which another process got a final response. `request` is the one that
+    /// recorded them as sent: while it is held, their series need no second look-up.
+    pub fn on_stored_elsewhere(
+        &mut self,
+        (source, request): (SourceId, RequestId),
+        samples: &[Sample],
+        now: Millis,
+    ) {
         let Some(source) = self.sources.slot_of(source) else { return };
+        let sent = self.held.iter().find(|(_, it)| it.id == request);
+        let sent = sent.map_or(&[][..], |(_, it)| &it.samples);
+        let entries = Vec::from_iter(sent.iter().map(|it| it.series));
         let mut trail = EntryPredictor::default();
-        for sample in samples {
+        for (place, sample) in samples.iter().enumerate() {
+            if let Some(entry) = entries.get(place) {
+                trail = EntryPredictor::at(*entry);
+            }
             let Some(index) = self.table.find_next(&mut trail, sample.series) else { continue };
             let (series, time) = (&mut self.table[index], time_of(sample));
             series.on_stored_elsewhere(Stamp::new(time, source, sample.kind));

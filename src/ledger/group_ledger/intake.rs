@@ -296,7 +296,8 @@ impl GroupLedger {
         // all, send them again and let the storage decide.
         let given_up = push.and_then(|it| self.sources[source].retries.given_up(it.fingerprint));
         let (fast_path, mut unusual) = (self.fast_path(request), Vec::new());
-        let (mut cache, may_span_gap) = (ScrapeCache::EMPTY, via == ArrivalRoute::Held);
+        let (mut cache, may_span_gap) =
+            (ScrapeCache::new(samples.len()), via == ArrivalRoute::Held);
         let may_be_fast =
             self.settings.uses_fast_path && !self.held.has_long_chains() && given_up.is_none();
         let (overlap_count_every, mut scraped) = (overlap_count_every(samples), i64::MAX);
@@ -338,7 +339,7 @@ impl GroupLedger {
                 }
                 let is_older = self.link_sample(link, timing, (is_retry, via), now);
                 if is_older && !is_retry && self.held[link].state == State::Waiting {
-                    self.forget_future(link, true);
+                    self.forget_future((series, link), true);
                 }
                 self.held[link].is_backfill |=
                     given_up.as_ref().is_some_and(|it| it.has(link.place));

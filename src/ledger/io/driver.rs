@@ -17,6 +17,7 @@ use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 
+use self::inherited::SentElsewhere;
 use crate::base::limits::{COVERAGE_PERCENT_MIN, GAP_WAIT, HOLD_WINDOW, REPLAYS_IN_FLIGHT_MAX};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
@@ -313,7 +314,7 @@ pub struct LedgerDriver {
     /// When the first unparsable body is next tried; the maximum while it is in flight.
     unread_due: Millis,
     /// Requests that another process has sent, by digest, until it reports the response.
-    sent_elsewhere: BTreeMap<u64, (SourceId, Vec<Sample>, Millis)>,
+    sent_elsewhere: BTreeMap<u64, SentElsewhere>,
     /// Digests of forwarded requests that an endpoint has rejected, and when.
     rejected: VecDeque<(u128, Millis)>,
     /// The requests whose batches of held samples are in flight.
@@ -742,7 +743,7 @@ impl LedgerDriver {
     pub fn assert_invariants(&self) {
         self.ledger.assert_invariants();
         let bodies = self.bodies.values().chain(&self.unread).map(HeldBody::bytes);
-        let lists = self.sent_elsewhere.values().map(|it| size_of_val::<[Sample]>(&it.1));
+        let lists = self.sent_elsewhere.values().map(SentElsewhere::bytes);
         assert_eq!(bodies.chain(lists).sum::<usize>(), self.body_bytes, "all memory is counted");
         let has_body = |request| self.bodies.contains_key(request);
         assert!(self.in_flight.iter().all(has_body), "a batch keeps its body");

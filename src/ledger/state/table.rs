@@ -261,6 +261,11 @@ pub struct EntryPredictor {
 }
 
 impl EntryPredictor {
+    /// Predicts this entry.
+    pub fn at(SeriesIndex(number): SeriesIndex) -> EntryPredictor {
+        EntryPredictor { next: number as usize, left: 0 }
+    }
+
     /// Tries the likely indices. `look` returns the entry at an index if it is the wanted one.
     #[inline(always)]
     pub fn guess<T>(&mut self, look: impl Fn(usize) -> Option<T>) -> Option<T> {

@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use super::{HeldBody, LedgerDriver, OtherHolder, SenderKind};
 use crate::base::limits::COPIES_DEADLINE;
+use crate::base::time::Millis;
+use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
 use crate::ledger::io::context::Moment;
 use crate::ledger::rule::LedgerRole;
+use crate::ledger::state::held::RequestId;
 use crate::wire::remote_write::samples::{Reading, Sample};
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -25,6 +28,21 @@ impl Inherited {
             Inherited::Held(request) | Inherited::Sent(request) => Some(request),
             Inherited::Answered(_) => None,
         }
+    }
+}
+
+/// A request that another process has sent, and whose response is not known yet.
+#[derive(Debug)]
+pub(super) struct SentElsewhere {
+    source: SourceId,
+    request: RequestId,
+    samples: Vec<Sample>,
+    pub at: Millis,
+}
+
+impl SentElsewhere {
+    pub fn bytes(&self) -> usize {
+        size_of_val::<[Sample]>(&self.samples)
     }
 }
 
@@ -81,10 +99,14 @@ impl LedgerDriver {
             (Inherited::Sent(request), Some(reading)) => self.on_sent(body(request), reading, at),
             (Inherited::Sent(_), None) => {}
             (Inherited::Answered(digest), _) => {
-                if let Some((source, samples, _)) = self.sent_elsewhere.remove(digest) {
-                    self.body_bytes -= size_of_val::<[Sample]>(&samples);
+                if let Some(sent) = self.sent_elsewhere.remove(digest) {
+                    self.body_bytes -= sent.bytes();
                     self.before_stored_elsewhere(at.now);
-                    self.ledger.on_stored_elsewhere(source, &samples, at.now);
+                    self.ledger.on_stored_elsewhere(
+                        (sent.source, sent.request),
+                        &sent.samples,
+                        at.now,
+                    );
                 }
             }
         }
@@ -112,11 +134,12 @@ impl LedgerDriver {
         self.keep(id, HeldBody { sample_count_if_plain, ..body });
         self.watch_labels(source.id, &reading, at.now);
         self.alerts.on_request(request, reading.alerts, true, at.now);
-        self.body_bytes += size_of_val::<[Sample]>(&reading.samples);
-        let sent = (source.id, reading.samples, at.now);
+        let sent =
+            SentElsewhere { source: source.id, request: id, samples: reading.samples, at: at.now };
+        self.body_bytes += sent.bytes();
         // While an endpoint is down, the same request may be sent any number of times.
-        if let Some((_, before, _)) = self.sent_elsewhere.insert(request.received_digest(), sent) {
-            self.body_bytes -= size_of_val::<[Sample]>(&before);
+        if let Some(before) = self.sent_elsewhere.insert(request.received_digest(), sent) {
+            self.body_bytes -= before.bytes();
         }
     }
 }

@@ -217,9 +217,9 @@ impl LedgerDriver {
             self.body_bytes -= self.unread.drain(..old).map(|body| body.bytes()).sum::<usize>();
         }
         self.rejected.retain(|(_, since)| now.since(*since) < SENDER_RETRIES_WITHIN.times(2));
-        self.sent_elsewhere.retain(|_, (_, samples, since)| {
-            let stays = now.since(*since) < SENDER_RETRIES_WITHIN.times(2);
-            self.body_bytes -= if stays { 0 } else { size_of_val::<[Sample]>(samples) };
+        self.sent_elsewhere.retain(|_, sent| {
+            let stays = now.since(sent.at) < SENDER_RETRIES_WITHIN.times(2);
+            self.body_bytes -= if stays { 0 } else { sent.bytes() };
             stays
         });
     }
