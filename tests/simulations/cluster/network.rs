@@ -127,7 +127,7 @@ impl World {
             let relayed = (at.0, at.1, serial);
             self.relaying.insert(relayed, to);
             let (conn, origin) = (Conn::Node(link), Origin::Relayed(relayed));
-            let request = ToNode::Request(conn, origin, received.sender, received.push);
+            let request = ToNode::Request(Box::new((conn, origin, received.sender, received.push)));
             self.after(delay, Happens::ToNode((to, generation), request));
         } else if !has_vanished && self.is_joined(at.0, to) {
             self.after(delay, Happens::ToNode(at, late));

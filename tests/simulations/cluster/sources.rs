@@ -82,7 +82,8 @@ impl World {
         if it.node.as_ref().is_some_and(|node| !node.is_draining) {
             let origin = Origin::Direct((queue, shard, ticket));
             let sender = self.plan.sources[replica].sender;
-            let request = ToNode::Request(Conn::Direct(queue, shard), origin, sender, push);
+            let request =
+                ToNode::Request(Box::new((Conn::Direct(queue, shard), origin, sender, push)));
             self.after(delay, Happens::ToNode(at, request));
         } else if !it.has_vanished {
             self.after(delay, Happens::Answer((queue, shard, ticket), 502));

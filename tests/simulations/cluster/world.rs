@@ -46,7 +46,8 @@ pub enum ToNode {
     Datagram(Stamp, Vec<u8>),
     Copies(At, CopyId, Vec<u8>),
     Copied(CopyId, Result<(), ()>),
-    Request(Conn, Origin, Sender, WriteRequest),
+    /// Boxed, because all events are moved at the size of the largest.
+    Request(Box<(Conn, Origin, Sender, WriteRequest)>),
     Close(Conn),
     CloseAll(At),
     Returned(u64, Answer),
@@ -345,7 +346,8 @@ impl World {
             }
             ToNode::Copies(from, id, bytes) => node.on_copies(from, id, &bytes),
             ToNode::Copied(id, result) => node.on_copied(id, result),
-            ToNode::Request(conn, origin, sender, push) => {
+            ToNode::Request(request) => {
+                let (conn, origin, sender, push) = *request;
                 node.on_request(conn, origin, sender, push);
             }
             ToNode::Close(conn) => node.on_closed(|other| *other == conn),
