@@ -472,7 +472,9 @@ impl GroupLedger {
         let newest = self.table[sample.series].stored().newest;
         let is_behind_own =
             sample.is_backfill && newest.is_some_and(|it| it.source() == request.source);
-        (!self.sources.is_promoted(request.source) || request.custody == Custody::Unknown)
+        // An outage says nothing about a request that another process may have acknowledged.
+        let is_left = request.custody == Custody::Unknown && request.is_senders_business();
+        (!self.sources.is_promoted(request.source) || is_left)
             && !is_behind_own
             && (request.retry.is_singled_out || self.settings.out_of_order == OutOfOrder::Refused)
     }

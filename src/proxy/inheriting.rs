@@ -11,7 +11,7 @@ use crate::journal::record::{COPY_SALT, Record, RecordKind, Records};
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::driver::LedgerDriver;
-use crate::ledger::io::driver::inherited::Inherited;
+use crate::ledger::io::driver::inherited::{Inherited, RecordOrigin};
 use crate::ledger::io::driver::transfer::TransferInProgress;
 use crate::ledger::io::registry::{LedgerHandle, LedgerRegistry};
 use crate::ledger::state::sources::Slot;
@@ -112,7 +112,7 @@ impl<'b> InheritedBatch<'b> {
                 ledger.on_transferred_request(&source, (&inherited, record.time), reading, at);
             taken.map_err(|TransferInProgress| Refusal::ShuttingDown)?;
         } else {
-            ledger.on_inherited(&source, &inherited, reading, at);
+            ledger.on_inherited(&source, (&inherited, RecordOrigin::OtherNode), reading, at);
         }
         // Persist the record: after all nodes have restarted, this one may be the first to lead.
         Ok(Some((Record { time: at.unix_now, ..record }, seat)))
@@ -130,7 +130,8 @@ pub fn inherit_at_startup(
     panic_if_planted("inherit");
     let shared = ledgers.of(seated.0);
     let (inherited, reading) = read(&shared, reader, seated, inherited);
-    shared.ledger.lock_blocking().on_inherited(seated.1, &inherited, reading, at);
+    let record = (&inherited, RecordOrigin::HoldDir);
+    shared.ledger.lock_blocking().on_inherited(seated.1, record, reading, at);
 }
 
 /// Tags a record's request with its source's key, and decodes its samples.

@@ -5,7 +5,9 @@ use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::ledger::rule::{LedgerRole, Next, Rule};
 use crate::ledger::state::gaps::GapKind;
-use crate::ledger::state::held::{Custody, HeldRequest, HeldSample, RetryCause, State, Turn};
+use crate::ledger::state::held::{
+    Custody, HeldRequest, HeldSample, RetryCause, SHORT_CHAIN_MAX, State, Turn,
+};
 use crate::ledger::state::intervals::Interval;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::series::Stored;
@@ -405,6 +407,17 @@ impl GroupLedger {
         }
     }
 
+    /// Gives a fill's interval to the promoted source's sample that has waited behind it. Where no
+    /// `up` shows missed scrapes, the hole may have lengthened the estimate, by which the fill would
+    /// cover that sample too.
+    fn keep_interval_after_fill(&mut self, fill: Link) {
+        let is_promoted = |it: &Link| self.sources.is_promoted(self.held[it.request].source);
+        let next = self.held.chain(fill).take(SHORT_CHAIN_MAX).find(is_promoted);
+        if let Some(next) = next {
+            self.held[next].interval = self.held[next].interval.min(self.held[fill].interval);
+        }
+    }
+
     /// Settles a sample after a final response. Its round counts as stored, even if it was
     /// rejected.
     pub(super) fn on_decided(&mut self, link: Link, answer: Answer, now: Millis) {
@@ -426,6 +439,9 @@ impl GroupLedger {
         self.newest_stored = self.newest_stored.max(Some(UnixMillis(time.min(self.present))));
         let is_filled = !self.sources.is_promoted(sample.source());
         let HeldSample { scope, kind, .. } = self.held[link];
+        if is_filled && !self.targets.has_up(scope) {
+            self.keep_interval_after_fill(link);
+        }
         if answer == Answer::Stored && (is_filled || self.sources.stands_in(sample.source())) {
             self.targets.count_filled_scrape(scope, index, (time, kind));
         }

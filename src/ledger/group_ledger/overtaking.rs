@@ -56,6 +56,8 @@ impl GroupLedger {
             return None;
         }
         let (promoted, _) = self.promoted_in_chain(index, first)?;
+        // Nothing depends on a forgotten source, and each failure of its sample would pass for an outage.
+        (self.sources[promoted].rank != usize::MAX).then_some(())?;
         let refused = self.first_refused(index, first);
         let is_own = |it| self.keeps_its_turn(it, promoted);
         let is_in_the_way = refused

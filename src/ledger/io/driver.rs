@@ -249,6 +249,10 @@ struct Transfer {
     /// Bodies still to send. An entry with indices stands for only those samples, which the
     /// endpoints may or may not have stored.
     unsent: VecDeque<(HeldBody, Option<Vec<u32>>)>,
+    /// The number of these in the batch that is under way.
+    in_batch: usize,
+    /// When a batch for the leader first failed.
+    failing_since: Option<Millis>,
     requests: Vec<RequestId>,
 }
 

@@ -126,6 +126,14 @@ fn seeds_that_have_stalled_the_promoted_source_or_lost_a_sample_of_it_do_so_no_m
         Plan::with_hindrances(10_001_665),
         // Two starting nodes answer each other, and the announcement of one is lost.
         Plan::with_two_deaths_in_an_outage(10_000_821),
+        // Missed scrapes double the estimate of an interval while a hole waits for its fill.
+        Plan::with_all_killed_in_an_outage(40_005_312, Mutation::None),
+        // A copy arrives before its node has heard that the leader takes transfers.
+        Plan::with_two_deaths_in_an_outage(40_007_109),
+        // A follower's first transfer to the new leader fails.
+        Plan::with_hindrances(40_014_862),
+        // A forgotten source's sample, which the storage refuses for ever, overtakes its own copy.
+        Plan::with_hindrances(40_004_526),
     ];
     for (place, plan) in plans.into_iter().enumerate() {
         assert_eq!(World::new(plan).run().err(), None, "{place}");

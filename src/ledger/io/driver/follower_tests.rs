@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::inherited::Inherited;
+use super::inherited::RecordOrigin::OtherNode;
 use super::*;
 use crate::election::group_state::GroupRegistry;
 use crate::election::group_view::{Event, NodeRole};
@@ -85,8 +86,8 @@ fn a_smaller_body_counts_only_if_no_sample_has_ended_while_it_was_written() {
     let store_elsewhere = |ledger: &mut LedgerDriver, series| {
         let (request, reading) = request_of(series);
         let answered = Inherited::Answered(request.received_digest());
-        ledger.on_inherited(&source, &Inherited::Sent(request), reading, at(31));
-        ledger.on_inherited(&source, &answered, None, at(31));
+        ledger.on_inherited(&source, (&Inherited::Sent(request), OtherNode), reading, at(31));
+        ledger.on_inherited(&source, (&answered, OtherNode), None, at(31));
     };
     store_elsewhere(&mut ledger, 0..SERIES - 2);
     ledger.on_tick(&counters, at(31));
@@ -109,8 +110,8 @@ fn a_relaying_node_frees_the_table_once_the_leader_is_a_window_past_its_last_cop
     ledger.group.on_event(Event::LeadLost(NodeRole::Relay(([10, 0, 0, 2], 1).into())), Millis(0));
     let (source, (request, reading)) = (ledger.ranking.sources[0].1.clone(), request_of(0..SERIES));
     let answered = Inherited::Answered(request.received_digest());
-    ledger.on_inherited(&source, &Inherited::Sent(request), reading, at(11));
-    ledger.on_inherited(&source, &answered, None, at(11));
+    ledger.on_inherited(&source, (&Inherited::Sent(request), OtherNode), reading, at(11));
+    ledger.on_inherited(&source, (&answered, OtherNode), None, at(11));
     let end = UnixMillis(9_000).after(ledger.ledger.settings.hold_window);
     for (second, delivered, series) in [(200, end, SERIES), (201, end.after(Millis(1)), 0)] {
         ledger.group.marks.inherited_tracked_since.raise(delivered);

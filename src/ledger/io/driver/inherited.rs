@@ -22,6 +22,14 @@ pub enum Inherited {
     Answered(u64),
 }
 
+/// Whose record it is.
+#[derive(Clone, Copy, Debug)]
+pub enum RecordOrigin {
+    /// Copies may begin at any time, so a sent request may have been held and acknowledged before.
+    OtherNode,
+    HoldDir,
+}
+
 impl Inherited {
     pub fn request(&self) -> Option<&WriteRequest> {
         match self {
@@ -54,7 +62,7 @@ impl LedgerDriver {
     pub fn on_inherited(
         &mut self,
         source: &Arc<SourceState>,
-        inherited: &Inherited,
+        inherited: (&Inherited, RecordOrigin),
         reading: Option<Reading>,
         at: Moment,
     ) {
@@ -74,7 +82,7 @@ impl LedgerDriver {
     pub(super) fn take_inherited(
         &mut self,
         source: &Arc<SourceState>,
-        inherited: &Inherited,
+        (inherited, origin): (&Inherited, RecordOrigin),
         reading: Option<Reading>,
         at: Moment,
     ) {
@@ -96,7 +104,9 @@ impl LedgerDriver {
                 // A follower sends nothing.
                 let _ = self.take_in(body(request), reading, SenderKind::OtherProcess, at);
             }
-            (Inherited::Sent(request), Some(reading)) => self.on_sent(body(request), reading, at),
+            (Inherited::Sent(request), Some(reading)) => {
+                self.on_sent(body(request), origin, reading, at)
+            }
             (Inherited::Sent(_), None) => {}
             (Inherited::Answered(digest), _) => {
                 if let Some(sent) = self.sent_elsewhere.remove(digest) {
@@ -121,14 +131,16 @@ impl LedgerDriver {
 
     /// Records a request that another process has sent to the endpoints, until its response is
     /// known.
-    fn on_sent(&mut self, body: HeldBody, mut reading: Reading, at: Moment) {
+    fn on_sent(&mut self, body: HeldBody, origin: RecordOrigin, mut reading: Reading, at: Moment) {
         let HeldBody { source, request, .. } = &body.clone();
         self.correct_clock(source, &mut reading.samples);
-        let id = match body.also_at {
-            OtherHolder::Node(_) => {
+        let id = match origin {
+            RecordOrigin::OtherNode => {
                 self.ledger.on_sent_elsewhere(source.id, &reading.samples, at.now)
             }
-            _ => self.ledger.on_sent_before_restart(source.id, &reading.samples, at.now),
+            RecordOrigin::HoldDir => {
+                self.ledger.on_sent_before_restart(source.id, &reading.samples, at.now)
+            }
         };
         let sample_count_if_plain = Some(reading.samples.len());
         self.keep(id, HeldBody { sample_count_if_plain, ..body });

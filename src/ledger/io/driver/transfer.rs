@@ -11,13 +11,13 @@
 //! | a mirror | the leader | it stops, the leader does not hear a source, or has started after the samples were scraped | the requests that it has acknowledged |
 //!
 //! The sender keeps everything, and the receiver discards duplicates. So a transfer can safely fail
-//! or be repeated.
+//! or be repeated. A follower resumes a failed one, for up to a hold window.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::inherited::Inherited;
+use super::inherited::{Inherited, RecordOrigin};
 use super::{HeldBody, LedgerDriver, OtherHolder, Transfer, Transfers};
 use crate::base::limits::{
     COPIES_BATCH_BYTES, COPIES_FAILURE_BACKOFF, LEDGER_TRANSFER_TIMEOUT, TRANSFER_BATCH_TIMEOUT,
@@ -80,6 +80,10 @@ impl TransferredRequest {
 }
 
 impl Transfers {
+    fn is_paused(&self, leader: Peer, now: Millis) -> bool {
+        self.failed.is_some_and(|(to, at)| to == leader && now.since(at) < COPIES_FAILURE_BACKOFF)
+    }
+
     /// Takes the time from which a transferred series table is complete. Returns `None` if the
     /// transfer is too old: the leader has then kept running, and the table is out of date.
     pub(super) fn take_tracked_since(&mut self, now: Millis) -> Option<TrackedSince> {
@@ -145,6 +149,11 @@ impl LedgerDriver {
             (Some(_), None) | (None, Some(_)) => false,
         };
         let mut transfer = match (self.transfers.current.take().filter(is_wanted), lead) {
+            (Some(current), None) if self.transfers.is_paused(current.to, at.now) => {
+                self.transfers.current = Some(current);
+                self.transfers.before_leader.clear();
+                return None;
+            }
             (Some(current), _) => current,
             (None, Some(lead)) => self.begin_lead_transfer(lead, at.now)?,
             (None, None) => self.begin_transfer_to(leader?, at.now)?,
@@ -189,10 +198,7 @@ impl LedgerDriver {
 
     /// On a follower, starts transferring the held requests that the leader may lack.
     fn begin_transfer_to(&mut self, leader: Peer, now: Millis) -> Option<Transfer> {
-        let is_paused =
-            |(node, at): (Peer, Millis)| node == leader && now.since(at) < COPIES_FAILURE_BACKOFF;
-        if self.ledger.role() != LedgerRole::Follows || self.transfers.failed.is_some_and(is_paused)
-        {
+        if self.ledger.role() != LedgerRole::Follows || self.transfers.is_paused(leader, now) {
             self.transfers.before_leader.clear();
             return None;
         }
@@ -240,7 +246,16 @@ impl LedgerDriver {
         }
         let with_slot = |source: Arc<SourceState>| (source.clone(), self.ledger.slot_of(source.id));
         let sources = sources.into_iter().map(with_slot).collect();
-        Transfer { to, lead: None, sources, table: None, unsent, requests }
+        Transfer {
+            to,
+            lead: None,
+            sources,
+            table: None,
+            unsent,
+            in_batch: 0,
+            failing_since: None,
+            requests,
+        }
     }
 
     /// Builds the next request of a transfer. The table goes first, so that the receiver holds only
@@ -254,7 +269,7 @@ impl LedgerDriver {
         }
         let (mut requests, mut bytes) = (Vec::new(), 0);
         while bytes < COPIES_BATCH_BYTES
-            && let Some((body, in_doubt)) = transfer.unsent.pop_front()
+            && let Some((body, in_doubt)) = transfer.unsent.get(requests.len()).cloned()
         {
             let recorded = body.recorded_for_leader().unwrap_or(at.unix_now);
             let markers =
@@ -264,6 +279,7 @@ impl LedgerDriver {
             bytes += request.bytes_allocated();
             requests.push(TransferredRequest { source, recorded, request, content, is_in_doubt });
         }
+        transfer.in_batch = requests.len();
         (!requests.is_empty()).then_some(TransferBatch { to, sources, table: None, requests })
     }
 
@@ -278,11 +294,21 @@ impl LedgerDriver {
     /// Records the result of sending the last batch to the other node.
     pub fn on_transferred(&mut self, result: Result<(), String>, now: Millis) {
         self.transfers.is_sending = false;
-        let Err(why) = result else { return };
-        match self.transfers.current.take() {
-            Some(Transfer { lead: Some(lead), .. }) => _ = lead.result.set(Err(why)),
-            transfer => self.transfers.failed = transfer.map(|it| (it.to, now)),
+        let Some(mut transfer) = self.transfers.current.take() else { return };
+        match (result, &transfer.lead) {
+            (Ok(()), _) => drop(transfer.unsent.drain(..transfer.in_batch)),
+            (Err(why), Some(lead)) => return drop(lead.result.set(Err(why))),
+            // A new transfer would lack what the leader's later samples and low mark have covered
+            // meanwhile, so this one is resumed. It keeps its bodies in memory for a window at most.
+            (Err(_), None) => {
+                self.transfers.failed = Some((transfer.to, now));
+                let since = *transfer.failing_since.get_or_insert(now);
+                if now.since(since) > self.ledger.settings.hold_window {
+                    return;
+                }
+            }
         }
+        self.transfers.current = Some(transfer);
     }
 
     /// Imports a chunk of the leader's table. `sources` maps the slots used in it.
@@ -333,10 +359,11 @@ impl LedgerDriver {
             // requests. The transferred samples come too late.
             _ if leads && self.parses_bodies_since.is_none() => {}
             Inherited::Sent(request) if leads => {
-                self.take_inherited(source, &Inherited::Held(request.clone()), reading, at);
+                let held = Inherited::Held(request.clone());
+                self.take_inherited(source, (&held, RecordOrigin::OtherNode), reading, at);
             }
             _ if reading.is_none() && self.unread.iter().any(is_copied) => {}
-            _ => self.take_inherited(source, inherited, reading, at),
+            _ => self.take_inherited(source, (inherited, RecordOrigin::OtherNode), reading, at),
         }
         let (id, tracked_since) =
             (self.ledger.last_request(), self.group.marks.inherited_tracked_since.time());

@@ -345,6 +345,7 @@ impl LedgerDriver {
         let is_orphaned =
             matches!(self.group.view().role, NodeRole::LeaderUnknown | NodeRole::LeaderGone);
         let holds = held_since.is_some() && (leads || is_orphaned || self.has_untransferred())
+            || self.transfers.current.is_some()
             || leads && !under_way.is_empty();
         // Keep the group for a while after a table transfer. The table may be needed for silent
         // sources that the previous leader knew, and this node has not heard yet.
