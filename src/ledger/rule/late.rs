@@ -60,7 +60,11 @@ impl Rule<'_> {
         let half = interval.map_or(0, Interval::half);
         let before_first = self.series.known_since().filter(|it| is_ours && time + half < *it);
         let Some(interval) = interval else {
-            return before_first.is_some() || is_first_hand && !request.is_retry;
+            // A mirror may have transferred much later samples, whose distance is no gap yet.
+            let is_skipped = self.series.last_values().is_some_and(|[from, to]| {
+                is_ours && newest.source() == request.source && from < time && time < to
+            });
+            return before_first.is_some() || (is_first_hand || is_skipped) && !request.is_retry;
         };
         let gap = self.gaps.gap_containing(series, time, interval).map(|([_, end], _)| end);
         let is_open = self.stored.value_time.is_none_or(|it| time > it + half);

@@ -134,6 +134,8 @@ fn seeds_that_have_stalled_the_promoted_source_or_lost_a_sample_of_it_do_so_no_m
         Plan::with_hindrances(40_014_862),
         // A forgotten source's sample, which the storage refuses for ever, overtakes its own copy.
         Plan::with_hindrances(40_004_526),
+        // A mirror's transfer is far ahead of the source's queue to a leader that knows no interval.
+        Plan::of(40_022_862, Mutation::None),
     ];
     for (place, plan) in plans.into_iter().enumerate() {
         assert_eq!(World::new(plan).run().err(), None, "{place}");
