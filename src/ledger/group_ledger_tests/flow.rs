@@ -307,7 +307,12 @@ fn a_sample_that_the_last_leader_may_have_acknowledged_is_left_if_the_storage_ta
     scene.ledger.on_sent_elsewhere(A, &[sample(7, 48)], scene.now);
     assert!(scene.push(A, 64).is_none());
     run_refusing(&mut scene, (A, 48), 84);
-    assert!(scene.counts(A).stored == 4 && scene.ledger.holds_nothing());
+    assert_eq!(scene.counts(A).stored, 4, "the next sample is stored within the grace");
+    assert!(!scene.ledger.holds_nothing(), "so far it may have been an outage");
+    let batch = scene.push(A, 85).expect("it holds up nothing");
+    scene.answer(batch, Answer::Stored);
+    run_refusing(&mut scene, (A, 48), 100);
+    assert!(scene.counts(A).stored == 5 && scene.ledger.holds_nothing());
 }
 
 /// Returns the samples of one request of a large group.
