@@ -17,7 +17,6 @@ use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 
-use self::inherited::SentElsewhere;
 use crate::base::limits::{COVERAGE_PERCENT_MIN, GAP_WAIT, HOLD_WINDOW, REPLAYS_IN_FLIGHT_MAX};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
@@ -235,6 +234,21 @@ struct Transfers {
     last_table_chunk_at: Option<Millis>,
     /// Since when a leadership transfer has been waiting for the endpoints' responses.
     awaits_responses_since: Option<Millis>,
+}
+
+/// A request that another process has sent, and whose response is not known yet.
+#[derive(Debug)]
+struct SentElsewhere {
+    source: SourceId,
+    request: RequestId,
+    samples: Vec<Sample>,
+    at: Millis,
+}
+
+impl SentElsewhere {
+    fn bytes(&self) -> usize {
+        size_of_val::<[Sample]>(&self.samples)
+    }
 }
 
 /// A running transfer of held requests, and perhaps of the series table, to another node.

@@ -2,15 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{HeldBody, LedgerDriver, OtherHolder, SenderKind};
+use super::{HeldBody, LedgerDriver, OtherHolder, SenderKind, SentElsewhere};
 use crate::base::limits::COPIES_DEADLINE;
-use crate::base::time::Millis;
-use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
 use crate::ledger::io::context::Moment;
 use crate::ledger::rule::LedgerRole;
-use crate::ledger::state::held::RequestId;
-use crate::wire::remote_write::samples::{Reading, Sample};
+use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// A record of what another process did with a request.
@@ -36,21 +33,6 @@ impl Inherited {
             Inherited::Held(request) | Inherited::Sent(request) => Some(request),
             Inherited::Answered(_) => None,
         }
-    }
-}
-
-/// A request that another process has sent, and whose response is not known yet.
-#[derive(Debug)]
-pub(super) struct SentElsewhere {
-    source: SourceId,
-    request: RequestId,
-    samples: Vec<Sample>,
-    pub at: Millis,
-}
-
-impl SentElsewhere {
-    pub fn bytes(&self) -> usize {
-        size_of_val::<[Sample]>(&self.samples)
     }
 }
 
