@@ -55,7 +55,7 @@ pub struct SourceState {
     attached_connections: AtomicU32,
     /// The source's requests arrive over a load balancer's shared connections.
     is_behind_balancer: AtomicBool,
-    /// The last response closed its connection, whether the source, a proxy or this node asked for
+    /// The latest request ends its connection, whether the source, a proxy or this node asked for
     /// it.
     has_ended_connection: AtomicBool,
     weight: AtomicU64,
@@ -224,7 +224,7 @@ impl SourceState {
         }
     }
 
-    /// Records whether a response closed its connection. If so, being disconnected until the next
+    /// Records whether a request ends its connection. If so, being disconnected until the next
     /// request is not held against the source.
     pub fn on_connection(&self, persistence: Persistence) {
         // A source that is identified by its connection cannot come back.

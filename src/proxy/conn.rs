@@ -202,7 +202,7 @@ pub async fn serve(
             NextStep::Continue => next = conn.serve_request().await,
             NextStep::Close => return,
             NextStep::Linger => {
-                conn.resolver.on_connection(Persistence::Close);
+                conn.resolver.on_closing();
                 return conn.linger().await;
             }
         }
@@ -234,10 +234,7 @@ impl SourceConn {
             Some(_) | None => self.follow_route(&request, body).await,
         };
         match followed {
-            Ok(Persistence::KeepAlive) => {
-                self.resolver.on_connection(Persistence::KeepAlive);
-                NextStep::Continue
-            }
+            Ok(Persistence::KeepAlive) => NextStep::Continue,
             Ok(Persistence::Close) => NextStep::Linger,
             Err(RequestError::Gone) => NextStep::Close,
             Err(RequestError::Refused(refusal)) => self.refuse(refusal, &request).await,
@@ -534,7 +531,8 @@ impl SourceConn {
         mut body: ReceivedBody,
     ) -> Result<Persistence, RequestError> {
         use RouteDecision::{AnswerOnly, Elect, Forward, Hold, Park, Relay};
-        let mut route = self.resolver.on_request(request.payload(), request.intent)?;
+        let mut route =
+            self.resolver.on_request(request.payload(), request.intent, request.persistence)?;
         let mut parked_until = None;
         loop {
             // Each arm either returns, or falls through because the group has no leader right now.

@@ -96,6 +96,8 @@ pub struct SourceResolver {
     resolved: Option<ResolvedSource>,
     /// The current request only reads, in a group that has writers. It is no sign of life.
     is_passing_read: bool,
+    /// The source is known to have asked for the end of this connection.
+    has_asked_to_close: bool,
     /// The token for requests that this node relays.
     own_relay_token: LastRelayToken,
 }
@@ -239,6 +241,7 @@ impl SourceResolver {
             is_shared_connection: false,
             resolved: None,
             is_passing_read: false,
+            has_asked_to_close: false,
             own_relay_token: RefCell::default(),
         }
     }
@@ -617,13 +620,17 @@ impl SourceResolver {
         &mut self,
         payload: Payload,
         intent: Intent,
+        persistence: Persistence,
     ) -> Result<RouteDecision, Refusal> {
         let has_writers = |it: &ClaimedIdentity| self.core.groups.has_writers(&it.group);
         if intent == Intent::Read && self.claimed.as_ref().is_some_and(has_writers) {
             return self.on_passing_read();
         }
         self.attach()?;
+        self.has_asked_to_close = persistence == Persistence::Close;
         let source = self.source();
+        // Not after the response: another core may have the source's next request by then.
+        source.on_connection(persistence);
         if source.on_intent(intent)
             && let Some(reader) = self.group().promoted_reader()
         {
@@ -799,10 +806,11 @@ impl SourceResolver {
         }
     }
 
-    /// Records whether the connection stays open after a response.
-    pub fn on_connection(&self, persistence: Persistence) {
-        if let Some(resolved) = self.resolved.as_ref().filter(|_| !self.is_passing_read) {
-            resolved.source.on_connection(persistence);
+    /// Records that a response has ended the connection, unless its request has said so already.
+    pub fn on_closing(&self) {
+        let is_news = !self.is_passing_read && !self.has_asked_to_close;
+        if let Some(resolved) = self.resolved.as_ref().filter(|_| is_news) {
+            resolved.source.on_connection(Persistence::Close);
         }
     }
 

@@ -240,3 +240,46 @@ fn a_source_behind_a_proxy_that_closes_each_connection_keeps_its_place() {
         }
     });
 }
+
+/// A core that is preempted after its answer ends two requests in this order too.
+#[test]
+fn the_latest_request_says_whether_a_source_closes_its_connections_whichever_ends_last() {
+    let request = |connection: &str, body: &str| {
+        format!(
+            "POST /w?highlander_weight=50&highlander_source=a HTTP/1.1\r\nHost: a\r\n\
+             Connection: {connection}\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        )
+    };
+    for (earlier, latest) in [("keep-alive", "close"), ("close", "keep-alive")] {
+        let (release, released) = crossbeam::channel::bounded(1);
+        let endpoint = Endpoint::start(move |got| {
+            if got.body == b"slow" {
+                released.recv().expect("the test releases it");
+            }
+            taken(got)
+        });
+        let proxy = Proxy::with("auto", endpoint.address, |cli| {
+            cli.health_tick = Some("50ms".into());
+            cli.health_expiry = Some("200ms".into());
+        });
+        let mut slow = proxy.connect();
+        slow.send(request(earlier, "slow").as_bytes());
+        until("it is forwarded", || endpoint.got().len() == 1);
+        assert_eq!(proxy.connect().ask(request(latest, "quick").as_bytes()).status, 204);
+        release.send(()).expect("the endpoint waits");
+        assert_eq!(slow.answer().status, 204);
+        drop(slow);
+        let mut standby = proxy.connect();
+        let mut has_failed_over = || {
+            assert_eq!(standby.ask(&push(10, b"standby")).status, 204);
+            proxy.promotions() > 1
+        };
+        if latest == "close" {
+            std::thread::sleep(Duration::from_secs(1));
+            assert!(!has_failed_over());
+        } else {
+            until("the source is lost with its connection", has_failed_over);
+        }
+    }
+}
