@@ -66,6 +66,27 @@ fn only_a_leader_that_has_started_after_a_request_gets_it_with_its_arrival() {
 }
 
 #[test]
+fn a_failed_transfer_keeps_what_is_covered_meanwhile_for_one_window() {
+    let mut ledger = mirror();
+    let (listen, known_since) = (([10, 0, 0, 2], 1).into(), at(15).now);
+    ledger.group.set_other_leader(Some(Peer { listen, generation: 1, known_since }));
+    let fail = |ledger: &mut LedgerDriver, second| {
+        let batch = ledger.poll_transfer(at(second))?;
+        ledger.on_transferred(Err("it is down".into()), at(second).now);
+        Some(batch.requests.len())
+    };
+    assert_eq!(fail(&mut ledger, 20), Some(1));
+    let (source, (request, reading)) = (ledger.ranking.sources[0].1.clone(), request_of(0..SERIES));
+    let answered = Inherited::Answered(request.received_digest());
+    ledger.on_inherited(&source, (&Inherited::Sent(request), OtherNode), reading, at(21));
+    ledger.on_inherited(&source, (&answered, OtherNode), None, at(21));
+    assert_eq!(fail(&mut ledger, 21), None, "it backs off");
+    let end = 20 + ledger.ledger.settings.hold_window.0 / 1_000;
+    let tries = [end, end + 5, end + 10].map(|second| fail(&mut ledger, second));
+    assert_eq!(tries, [Some(1), Some(1), None]);
+}
+
+#[test]
 fn a_group_without_sources_keeps_its_held_requests_while_nobody_leads() {
     for (role, is_forgotten) in [(NodeRole::Mirror, true), (NodeRole::LeaderUnknown, false)] {
         let mut ledger = mirror();
