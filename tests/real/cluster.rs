@@ -19,7 +19,7 @@ use crate::program::{LOCAL, free_port, fresh_dir};
 use crate::prometheus::{Batches, Prometheus, Setup};
 use crate::proxy::{Place, Proxy};
 use crate::signals::Signals;
-use crate::stage::{SERIES, arrived, note};
+use crate::stage::{arrived, note};
 use crate::storage::{Kind, Storage};
 use crate::tap::Tap;
 use crate::target::{Target, now_ms};
@@ -29,6 +29,9 @@ use crate::verdict::{ADDED, Expected, Replicas, Verdict};
 pub const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// The longest time until a sender tries again, and has then caught up.
 pub const CAUGHT_UP: Duration = Duration::from_secs(10);
+
+/// Eight clusters run at once. With more series, two slow cores have no time left for a backlog.
+const SERIES: usize = 1000;
 
 const ELECTED: &str = "isLeader changed to ";
 
