@@ -188,15 +188,19 @@ impl Prometheus {
         writes: &[SocketAddr],
     ) -> Prometheus {
         let interval_ms = i64::from(setup.scrape_seconds) * 1000;
+        let await_scrape = |replica: u64, seen: usize| {
+            let deadline = Instant::now() + Duration::from_millis(3 * interval_ms as u64 + 10_000);
+            while target.scrapes_ms(replica).len() == seen {
+                assert!(Instant::now() < deadline, "replica {replica} does not scrape");
+                thread::sleep(Duration::from_millis(10));
+            }
+        };
+        others.iter().for_each(|other| await_scrape(*other, 0));
         for salt in 0..20 {
             setup.salt = salt;
             let seen = target.scrapes_ms(setup.replica).len();
             let started = Prometheus::start(dir, setup, target, writes);
-            let deadline = Instant::now() + Duration::from_millis(3 * interval_ms as u64 + 10_000);
-            while target.scrapes_ms(setup.replica).len() == seen {
-                assert!(Instant::now() < deadline, "replica {} does not scrape", setup.replica);
-                thread::sleep(Duration::from_millis(10));
-            }
+            await_scrape(setup.replica, seen);
             let phase = |replica| target.scrapes_ms(replica).last().map(|ms| ms % interval_ms);
             let own = phase(setup.replica);
             let apart = others.iter().all(|other| match (own, phase(*other)) {
