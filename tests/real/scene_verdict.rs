@@ -187,11 +187,6 @@ impl SceneVerdict {
                 Finding::Missing { sample, .. } | Finding::FalseMarker { goes_on: sample, .. } => {
                     (sample, series.limit_of(sample, lost).or(series.limit_of_round(sample)))
                 }
-                Finding::Doubled(one, next)
-                    if series.is_down_too_soon(one) || series.is_down_too_soon(next) =>
-                {
-                    (next, Some(Limit::AfterPause))
-                }
                 Finding::Doubled(_, sample) => (sample, series.limit_of(sample, &[])),
                 Finding::MissingMarker(sample) => {
                     (sample, series.has_dropped_marker().then_some(Limit::Throttled))
@@ -216,7 +211,7 @@ impl SceneVerdict {
             if let Some(up) = series.acknowledged.iter().find(is_up) {
                 let limit =
                     series.limit_of(for_judge(up), lost).or(series.limit_of_round(for_judge(up)));
-                let is_off_schedule = series.is_down_too_soon(for_judge(down));
+                let is_off_schedule = series.follows_too_soon(for_judge(down));
                 let limit = limit.or(is_off_schedule.then_some(Limit::AfterPause));
                 self.note(&[series], down.time, limit, &"down, though a replica reached it");
             }
@@ -386,12 +381,6 @@ impl<'w> Witness<'w> {
         let soon = self.interval_ms() / 10..self.interval_ms() * 9 / 10;
         let mut own = self.pushed.iter().filter(|it| it.replica == Some(sample.replica));
         own.any(|it| !it.is_marker() && soon.contains(&(sample.time - it.time)))
-    }
-
-    /// Returns whether a sample is the `up` = 0 of such a scrape.
-    fn is_down_too_soon(&self, sample: Sample) -> bool {
-        let is_zero = |it: &Recorded| for_judge(it) == sample && it.value() == 0.0;
-        self.name() == "up" && self.stored.iter().any(is_zero) && self.follows_too_soon(sample)
     }
 
     /// Returns the limit that another push in the round of a missing sample shows.
@@ -591,22 +580,6 @@ fn a_sample_that_both_replicas_have_pushed_is_no_double_beside_the_next_one_of_e
     };
     assert_eq!(faults_of_up(&scrapes(2_000), 2_000), [""; 0]);
     assert!(faults_of_up(&scrapes(2_001), 2_000)[0].starts_with("Doubled"));
-}
-
-#[test]
-fn only_a_failed_scrape_right_after_a_waking_may_stand_beside_the_standbys() {
-    let scrapes = |waking, value| {
-        [
-            (0, waking, 0.0, false),
-            (1, 1_545, 1.0, true),
-            (1, 2_545, 1.0, true),
-            (0, 3_000, value, true),
-            (1, 3_545, 1.0, true),
-        ]
-    };
-    assert_eq!(faults_of_up(&scrapes(2_498, 0.0), 2_498), [""; 0]);
-    assert!(faults_of_up(&scrapes(2_498, 1.0), 2_498)[0].starts_with("Doubled"));
-    assert!(faults_of_up(&scrapes(2_000, 0.0), 2_000)[0].starts_with("Doubled"));
 }
 
 #[test]
