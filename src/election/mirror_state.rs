@@ -7,7 +7,7 @@
 //! All accesses are relaxed: the values are independent, and a request that sees a stale value is
 //! refused by its ledger.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use crate::base::limits::{SENDER_BATCH_WAIT_MAX, TICK_100MS};
 use crate::base::time::Millis;
@@ -21,6 +21,7 @@ pub struct MirrorState {
     heard_by_leader: AtomicU64,
     /// A `MirrorReach`: the nodes that the source's requests reach.
     reach: AtomicU8,
+    is_standby: AtomicBool,
 }
 
 /// Which nodes a source's requests reach, as seen by a follower.
@@ -56,6 +57,15 @@ impl MirrorState {
     pub fn is_unconfirmed(&self, arrived: Millis) -> bool {
         let heard = Millis(self.heard_by_leader.load(Ordering::Relaxed));
         self.reach() != MirrorReach::Both && arrived.after(SENDER_BATCH_WAIT_MAX) > heard
+    }
+
+    /// Returns whether the leader has last reported other sources as promoted.
+    pub fn is_standby(&self) -> bool {
+        self.is_standby.load(Ordering::Relaxed)
+    }
+
+    pub fn set_standby(&self, is_standby: bool) {
+        self.is_standby.store(is_standby, Ordering::Relaxed);
     }
 
     /// Returns whether the source's requests reach the leader too, or only this node.

@@ -29,11 +29,11 @@ const CEILINGS: &[(&str, [u64; 5])] = &[
     ("mixed",                  [ 13_259,     503,     186,   1_444,   1_020]),
     ("changing",               [  9_955,     602,     280,     898,       0]),
     ("hindrances",             [  5_061,     442,     194,     971,       0]),
-    ("cluster",                [  3_211,   3_041,  17_834,       0,       0]),
-    ("cluster, hindrances",    [ 41_000,   2_975,  13_472,       0,       0]),
+    ("cluster",                [  3_211,   2_378,  17_351,       0,       0]),
+    ("cluster, hindrances",    [ 41_000,   2_597,  12_981,       0,       0]),
     ("cluster, planned stops", [      0,     187,       0,       0,       0]),
     ("cluster, scaling",       [      0,       0,       0,       0,       0]),
-    ("cluster, two deaths",    [ 82_838,   8_663,  17_876,       0,       0]),
+    ("cluster, two deaths",    [ 82_838,   1_490,   9_055,       0,       0]),
     ("cluster, all killed",    [    661,     644,     680,       0,       0]),
 ];
 

@@ -2,19 +2,20 @@
 //! [not to the leader](crate::election::mirror_state).
 //!
 //! Once a second, each leader reports when it last heard each source of its groups. Relayed
-//! requests do not count.
+//! requests do not count. A mirror also notes which sources are standbys there.
 
 use std::collections::BTreeMap;
 
 use crate::base::limits::{GROUP_STATUS_EXPIRY, MIRROR_UNCONFIRMED_TIMEOUT, SENDER_BATCH_WAIT_MAX};
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
+use crate::cluster::group_status::{SeatStatus, SourceStatus};
 use crate::cluster::member::ClusterMember;
 use crate::cluster::node::Node;
 use crate::election::codec::source_key;
 use crate::election::group_view::NodeRole;
 use crate::election::mirror_state::MirrorReach;
-use crate::election::source::{Payload, SourceId};
+use crate::election::source::{Payload, SourceId, SourceName};
 use crate::ledger::io::registry::LedgerRegistry;
 
 /// In mirror mode, detects sources whose requests reach this node but not their group's leader.
@@ -43,13 +44,17 @@ impl MirrorWatch {
         let (before, mut heard_here) = (std::mem::take(&mut self.unconfirmed), Vec::new());
         for seat in ledgers.context.groups.all().values() {
             let name = seat.parent_group.as_ref().unwrap_or(&seat.name);
-            let leader = member.leadership().status(name).map(|it| it.leader);
+            let (status, seats) =
+                (member.leadership().status(name), member.leadership().seats(name));
+            let leader = status.map(|it| it.leader);
+            let promoted = status.and_then(|it| it.promoted.as_ref());
             let other = leader
                 .filter(|_| seat.view().role == NodeRole::Mirror && seat.other_leader().is_some());
             for source in &seat.sources().all {
                 let Some(heard) = source.mirror.heard_directly() else { continue };
                 let key = source_key(name, &source.name);
                 heard_here.extend((leader == Some(member.me())).then(|| (key, now.since(heard))));
+                source.mirror.set_standby(is_standby(&source.name, promoted, &seats));
                 let since = other.and_then(|leader| {
                     let there = self.heard_elsewhere.get(&(leader, key));
                     there.iter().for_each(|(there, _)| source.mirror.on_heard_by_leader(*there));
@@ -89,5 +94,34 @@ impl MirrorWatch {
             }
         }
         member.report_heard_sources(&heard_here);
+    }
+}
+
+/// Returns whether the group and each of its seats have promoted another source.
+fn is_standby(source: &SourceName, promoted: Option<&SourceStatus>, seats: &[SeatStatus]) -> bool {
+    let is_other = |it: &SourceStatus| it.name != *source;
+    promoted.is_some_and(is_other) && seats.iter().filter_map(|it| it.sources.first()).all(is_other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::election::group_view::Epoch;
+    use crate::election::source::Weight;
+
+    #[test]
+    fn a_source_is_a_standby_only_if_each_seat_has_promoted_another() {
+        let all = b"abcd".map(|name| SourceStatus {
+            name: SourceName::Named([name].into()),
+            weight: Weight(0),
+            address: ([10, 0, 0, 1], 1).into(),
+            payload: Payload::RemoteWrite,
+            silence_max: Millis(0),
+        });
+        let sources = all[2..].to_vec();
+        let seats = [SeatStatus { number: 2, epoch: Epoch::FIRST, low_mark: None, sources }];
+        let standbys = |promoted| all.each_ref().map(|it| is_standby(&it.name, promoted, &seats));
+        assert_eq!(standbys(Some(&all[0])), [false, true, false, true]);
+        assert_eq!(standbys(None), [false; 4]);
     }
 }

@@ -7,12 +7,12 @@ use super::intake::ArrivalRoute;
 use super::{GroupLedger, time_of};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::rule::LedgerRole;
-use crate::ledger::state::held::{Custody, RequestId, RetryCause, State};
+use crate::ledger::rule::{LedgerRole, SEARCHED_MAX};
+use crate::ledger::state::held::{Custody, HeldSample, RequestId, RetryCause, State};
 use crate::ledger::state::link::Link;
 use crate::ledger::state::series::Stamp;
 use crate::ledger::state::table::EntryPredictor;
-use crate::wire::remote_write::samples::Sample;
+use crate::wire::remote_write::samples::{Kind, Sample};
 
 impl GroupLedger {
     /// Records samples that another process has sent. Unless they are confirmed as stored, they are
@@ -104,6 +104,26 @@ impl GroupLedger {
                 self.table[self.held[link].series].on_stored_elsewhere(self.held.stamp(link));
             }
             self.end(link, |counts| counts.covered += 1);
+        }
+    }
+
+    /// Discards the waiting samples of the requests that match, where another source's value is held
+    /// for the same round. Both must be older than `before`.
+    pub fn drop_doubles(&mut self, before: UnixMillis, is_meant: impl Fn(RequestId) -> bool) {
+        for link in self.waiting_before(before.0, is_meant) {
+            let HeldSample { series, time, state, .. } = self.held[link];
+            let half = self.safe_interval(link).half();
+            let is_in_round = |it: Link| {
+                self.held[it.request].source != self.held[link.request].source
+                    && self.held[it].kind == Kind::Value
+                    && (time - half..=time + half).contains(&self.held[it].time)
+                    && self.held[it].time < before.0
+            };
+            if state == State::Waiting
+                && self.held.chain(self.table[series].held).take(SEARCHED_MAX).any(is_in_round)
+            {
+                self.end(link, |_| {});
+            }
         }
     }
 }

@@ -158,7 +158,10 @@ pub enum Path {
 enum OtherHolder {
     Nobody,
     /// The source pushes the request to the leader too.
-    Mirror,
+    Mirror {
+        /// The source was a standby at the leader when the request came.
+        is_standby: bool,
+    },
     Node(Peer),
 }
 
@@ -469,7 +472,11 @@ impl LedgerDriver {
         let pusher = if is_promoted { SenderKind::Promoted } else { SenderKind::Standby };
         let is_mirrored =
             self.ledger.role() == LedgerRole::Follows && self.context.settings.load().is_mirror;
-        let also_at = if is_mirrored { OtherHolder::Mirror } else { OtherHolder::Nobody };
+        let also_at = if is_mirrored {
+            OtherHolder::Mirror { is_standby: source.mirror.is_standby() }
+        } else {
+            OtherHolder::Nobody
+        };
         let mut body = HeldBody::of(source, request, also_at, at);
         let first = reading.as_ref().and_then(|it| it.samples.first()).filter(|_| is_mirrored);
         let early = first.and_then(|it| self.if_before_leader(&mut body, it.time));
@@ -808,8 +815,8 @@ impl HeldBody {
     /// Returns the request's arrival time, to compare with a leader's low mark. `None`: the leader
     /// may never have received the request.
     fn recorded_for_leader(&self) -> Option<UnixMillis> {
-        let is_unheard =
-            self.also_at == OtherHolder::Mirror && self.source.mirror.is_unconfirmed(self.arrived);
+        let is_unheard = matches!(self.also_at, OtherHolder::Mirror { .. })
+            && self.source.mirror.is_unconfirmed(self.arrived);
         (!is_unheard).then_some(self.recorded)
     }
 

@@ -49,8 +49,8 @@ use crate::ledger::state::sources::{Pairing, Slot, Sources, required_watermark};
 use crate::ledger::state::targets::Targets;
 use crate::wire::remote_write::samples::Kind;
 
-/// Held samples to search for a better source's next sample. Usually covers a whole hold window.
-const SEARCHED_MAX: usize = 256;
+/// Held samples to search for another source's sample. Usually covers a whole hold window.
+pub(super) const SEARCHED_MAX: usize = 256;
 
 /// The time up to which the storage may have samples that the ledger has never seen.
 ///

@@ -5,8 +5,10 @@ use std::ops::Range;
 use super::inherited::Inherited;
 use super::inherited::RecordOrigin::OtherNode;
 use super::*;
+use crate::base::limits::LOW_MARK_SLACK;
 use crate::election::group_state::GroupRegistry;
 use crate::election::group_view::{Event, NodeRole};
+use crate::election::mirror_state::MirrorReach;
 use crate::election::source::{GroupName, SourceName, Weight};
 use crate::election::thread_settings::ThreadSettings;
 use crate::ledger::io::body_reader::BodyReader;
@@ -138,5 +140,34 @@ fn a_relaying_node_frees_the_table_once_the_leader_is_a_window_past_its_last_cop
         ledger.group.marks.inherited_tracked_since.raise(delivered);
         ledger.on_tick(&counters, at(second));
         assert_eq!(ledger.ledger.series(), series);
+    }
+}
+
+#[test]
+fn a_new_leader_does_not_get_a_second_sample_of_a_round_below_the_low_mark() {
+    let cases = [
+        ("a double", true, 11, SERIES, MirrorReach::Both, 1),
+        ("it has arrived at the low mark", true, 10, SERIES, MirrorReach::Both, 2),
+        ("it was promoted then", false, 11, SERIES, MirrorReach::Both, 2),
+        ("only the standby has a series", true, 11, SERIES + 1, MirrorReach::Both, 2),
+        ("the leader may not have had it", true, 11, SERIES, MirrorReach::Unconfirmed, 2),
+    ];
+    for (case, is_standby, low_mark, series, reach, requests) in cases {
+        let mut ledger = mirror();
+        let (name, address) = (SourceName::Named((*b"b").into()), ([10, 0, 0, 3], 1).into());
+        let attached =
+            ledger.context.groups.attach(&GroupName::default(), &name, Weight(0), address);
+        let (group, standby) = attached.expect("there is room");
+        standby.on_remote_write();
+        standby.mirror.set_standby(is_standby);
+        let (request, reading) = request_of(0..series);
+        let _ = ledger.on_request((&group, &standby), &request, reading, Path::Usual, at(10));
+        standby.mirror.set_reach(reach);
+        standby.mirror.set_standby(!is_standby);
+        group.marks.inherited_tracked_since.raise(at(low_mark).unix_now.before(LOW_MARK_SLACK));
+        let (listen, known_since) = (([10, 0, 0, 2], 1).into(), at(15).now);
+        group.set_other_leader(Some(Peer { listen, generation: 1, known_since }));
+        let batch = ledger.poll_transfer(at(20)).expect("the leader has started since");
+        assert_eq!(batch.requests.len(), requests, "{case}");
     }
 }

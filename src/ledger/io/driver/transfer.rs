@@ -128,7 +128,7 @@ impl LedgerDriver {
     fn needs_transfer_to(&self, leader: Peer, body: &HeldBody) -> bool {
         match body.also_at {
             OtherHolder::Nobody => true,
-            OtherHolder::Mirror => {
+            OtherHolder::Mirror { .. } => {
                 self.transfers.is_draining
                     || body.arrived < leader.known_since
                     || body.source.mirror.reach() >= MirrorReach::OnlyHere
@@ -210,6 +210,7 @@ impl LedgerDriver {
             unheard.into_iter().for_each(|source| source.mirror.on_transferred());
             return None;
         }
+        self.drop_standbys_doubles();
         let is_due = |request| {
             self.bodies.get(&request).is_some_and(|it| self.needs_transfer_to(leader, it))
         };

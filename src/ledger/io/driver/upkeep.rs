@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 use super::{HeldBody, LedgerDriver, LedgerStatus, OtherHolder};
 use crate::base::limits::{
-    LEDGER_TRANSFER_TIMEOUT, LOW_MARK_SPAN, SENDER_BATCH_WAIT_MAX, SENDER_RETRIES_WITHIN,
-    TIMESTAMP_PROBE_EVERY,
+    LEDGER_TRANSFER_TIMEOUT, LOW_MARK_SLACK, LOW_MARK_SPAN, SENDER_BATCH_WAIT_MAX,
+    SENDER_RETRIES_WITHIN, TIMESTAMP_PROBE_EVERY,
 };
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
@@ -113,6 +113,7 @@ impl LedgerDriver {
             (true, false) => {
                 self.transfers.before_leader.clear();
                 self.follow_tracked_since();
+                self.drop_standbys_doubles();
                 self.begin_reading(at);
             }
             (false, true) => {
@@ -133,6 +134,17 @@ impl LedgerDriver {
             recorded.is_none_or(|it| it.is_some_and(|recorded| recorded < tracked_since))
         };
         self.ledger.on_settled_elsewhere(tracked_since, had);
+    }
+
+    /// Thins out what a mirror holds in the slack below the low mark, before a new leader gets it.
+    /// One without a table would store those rounds again, from the standby that it promotes.
+    pub(super) fn drop_standbys_doubles(&mut self) {
+        let low_mark = self.group.marks.inherited_tracked_since.time().after(LOW_MARK_SLACK);
+        let is_meant = |it: &HeldBody| {
+            it.also_at == OtherHolder::Mirror { is_standby: true }
+                && it.recorded_for_leader().is_some_and(|time| time < low_mark)
+        };
+        self.ledger.drop_doubles(low_mark, |it| self.bodies.get(&it).is_some_and(is_meant));
     }
 
     /// Starts tracking. The storage may have any sample up to the group's known progress, or else
