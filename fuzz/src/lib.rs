@@ -1,5 +1,5 @@
-//! Shared parts of the fuzz targets: cuts, a slow reading of heads, the second parsers, inputs made
-//! from the fuzzer's bytes, and a count of the memory taken.
+//! The fuzz [`targets`] and their shared parts: cuts, a slow reading of heads, the second parsers,
+//! inputs made from the fuzzer's bytes, and a count of the memory taken.
 
 #![deny(unsafe_code)]
 
@@ -15,3 +15,4 @@ pub mod schema;
 pub mod second;
 #[path = "../../tests/support/mod.rs"]
 pub mod support;
+pub mod targets;

@@ -119,14 +119,11 @@ mod tests {
 
     /// Shakes hands with a server that has these suites, the best first.
     fn shake(suites: &[SupportedCipherSuite], protocol: &[u8]) -> Result<(), Fault> {
-        let name = format!("highlander-perf-tls-{}", std::process::id());
-        let folder = std::env::temp_dir().join(name);
-        fs::create_dir_all(&folder)?;
-        let files = Certificate::make()?.write(&folder)?;
+        let folder = tempfile::tempdir()?;
+        let files = Certificate::make()?.write(folder.path())?;
         let config = client(&files.certificate);
         let shown = CertificateDer::from_pem_file(&files.both).during("certificate")?;
         let key = PrivateKeyDer::from_pem_file(&files.both).during("key")?;
-        fs::remove_dir_all(&folder)?;
 
         let suites = suites.to_vec();
         let provider = CryptoProvider { cipher_suites: suites, ..ring::default_provider() };

@@ -60,6 +60,14 @@ fn one(words: &mut Words<'_>, allowed: &[&str]) -> bool {
     }
 }
 
+fn cargo(args: &[&str]) -> String {
+    let mut command = Command::new(env!("CARGO"));
+    command.args(args).arg("--locked").current_dir(env!("CARGO_MANIFEST_DIR"));
+    let output = command.output().expect("cargo runs this test");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("a text")
+}
+
 #[test]
 fn licences_are_read_as_they_are_written() {
     let allowed = ["MIT", "ISC"];
@@ -80,18 +88,22 @@ fn licences_are_read_as_they_are_written() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "downloads the crates of perf and fuzz")]
 fn each_crate_has_a_licence_and_a_source_that_are_allowed_and_none_is_banned() {
     let config = read("deny.toml");
     let (allowed, banned) = (list(&config, "\nallow = ["), list(&config, "\ndeny = ["));
     assert!(allowed.len() > 3 && banned.len() > 3, "{allowed:?}, {banned:?}");
-    let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--format-version=1", "--locked"])
-        .args(["--filter-platform", "x86_64-unknown-linux-gnu"])
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
-        .output()
-        .expect("cargo runs this test");
-    let metadata: Value = serde_json::from_slice(&output.stdout).expect("cargo writes JSON");
+    let target = "x86_64-unknown-linux-gnu";
+    let metadata = cargo(&["metadata", "--format-version=1", "--filter-platform", target]);
+    let metadata: Value = serde_json::from_str(&metadata).expect("cargo writes JSON");
+    // The metadata has the crates of `perf` and `fuzz` too.
+    let tree = cargo(&["tree", "--prefix=none", "--target", target]);
+    let is_in_tree = |package: &&Value| {
+        let [name, version] = ["name", "version"].map(|it| package[it].as_str().expect("a text"));
+        tree.lines().any(|line| line.starts_with(&format!("{name} v{version}")))
+    };
     let packages = metadata["packages"].as_array().expect("cargo lists packages");
+    let packages = Vec::from_iter(packages.iter().filter(is_in_tree));
     assert!(packages.len() > 100, "only {} packages were read", packages.len());
     let mut wrong = Vec::new();
     for package in packages {

@@ -35,6 +35,7 @@ fn examples(text: &str) -> Vec<(&str, &str)> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs promtool")]
 fn every_whole_configuration_in_the_pages_is_good() {
     let mut count = 0;
     for page in pages(&root()) {
@@ -64,7 +65,7 @@ fn every_whole_configuration_in_the_pages_is_good() {
 
 #[test]
 fn the_page_about_fuzzing_names_every_target() {
-    let (page, targets) = (read("fuzz/README.md"), root().join("fuzz/fuzz_targets"));
+    let (page, targets) = (read("fuzz/README.md"), root().join("fuzz/seeds"));
     let files = fs::read_dir(targets).expect("a readable folder").flatten();
     let names = files.filter_map(|it| Some(it.path().file_stem()?.to_string_lossy().into_owned()));
     let unnamed: Vec<String> =

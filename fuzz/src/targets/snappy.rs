@@ -13,19 +13,17 @@
 //!   more of it is decoded than was declared, and than was allowed and an element. The points are
 //!   those of the message.
 
-#![no_main]
-
 use highlander::wire::remote_write::encoding::{Decoder, Encoding};
 use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::snappy::{self, SnappyError};
-use highlander_fuzz::blocks;
-use highlander_fuzz::choices::Choices;
-use highlander_fuzz::memory::MEMORY;
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::blocks;
+use crate::choices::Choices;
+use crate::memory::MEMORY;
+
+pub fn on_input(bytes: &[u8]) {
     let Some((how, rest)) = bytes.split_first() else { return };
     if how % 2 == 0 {
         check_block(rest);
@@ -41,7 +39,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut changed = made.bytes;
     changed[at] = changed[at].wrapping_add(how / 2);
     check_block(&changed);
-});
+}
 
 /// No byte, two limits that are often reached, and no limit.
 const LIMITS: [usize; 4] = [0, 100, 4096, usize::MAX];

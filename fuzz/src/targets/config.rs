@@ -9,8 +9,6 @@
 //! * The headers of an endpoint leave a request one request, with its body, and with exactly that
 //!   many more headers: no value ends a line.
 
-#![no_main]
-
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -20,13 +18,13 @@ use highlander::base::time::Millis;
 use highlander::config::endpoint::EndpointSetting;
 use highlander::config::queue::Delivery;
 use highlander::wire::http::head::{Framing, Head, header_room};
-use highlander_fuzz::support::config_file::parse;
-use libfuzzer_sys::fuzz_target;
+
+use crate::support::config_file::parse;
 
 /// The content of every readable file.
 const SECRET: &str = "z9secretz9";
 
-fuzz_target!(|bytes: &[u8]| {
+pub fn on_input(bytes: &[u8]) {
     let knows_it = String::from_utf8_lossy(bytes).contains("z9");
     match parse(bytes, read) {
         Ok(endpoints) => {
@@ -49,7 +47,7 @@ fuzz_target!(|bytes: &[u8]| {
             }
         }
     }
-});
+}
 
 fn read(path: &Path) -> io::Result<String> {
     match path.as_os_str().len() % 3 {

@@ -9,16 +9,11 @@
 //! * A selector, which `/api/v1/explain` takes from a target, is refused or names a label with a value. A bare
 //!   name matches its own series.
 
-#![no_main]
-
 use highlander::wire::http::head::Parameters;
 use highlander::wire::http::rewrite::{EndpointPath, TargetMapping};
 use highlander::wire::remote_write::selector::Selector;
-// Links the allocator that bounds memory, and the fixed hash keys.
-use highlander_fuzz as _;
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|target: &[u8]| {
+pub fn on_input(target: &[u8]) {
     check_read(target);
     check_selector(&String::from_utf8_lossy(target));
     check_mounted(target, under(""), "");
@@ -27,7 +22,7 @@ fuzz_target!(|target: &[u8]| {
     check_mounted(target, under("/under"), "k");
     check_mounted(target, EndpointPath::Fixed(b"/at/this".to_vec()), "");
     check_mounted(target, EndpointPath::Fixed(b"/at".to_vec()), "k");
-});
+}
 
 fn check_selector(text: &str) {
     let Ok(selector) = Selector::parse(text) else { return };

@@ -8,19 +8,14 @@
 //! * Where only the peer is trusted, the client is the last entry, or the peer if that can't be
 //!   read.
 
-#![no_main]
-
 use std::net::{IpAddr, SocketAddr};
 
 use highlander::wire::http::forwarded;
 use httparse::Header;
-// Links the allocator that bounds memory, and the fixed hash keys.
-use highlander_fuzz as _;
-use libfuzzer_sys::fuzz_target;
 
 const HOP: ([u8; 4], u16) = ([127, 0, 0, 1], 1);
 
-fuzz_target!(|bytes: &[u8]| {
+pub fn on_input(bytes: &[u8]) {
     let lines: Vec<&[u8]> = bytes.split(|byte| *byte == b'\n').collect();
     let joined = lines.join(&b","[..]);
     for is_trusted in [ten, all, none] {
@@ -36,7 +31,7 @@ fuzz_target!(|bytes: &[u8]| {
         joined.rsplit(|byte| *byte == b',').map(<[u8]>::trim_ascii).find(|it| !it.is_empty());
     let alone = last.map_or(SocketAddr::from(HOP), |last| client(&[last], all));
     assert_eq!(client(&lines, none), alone);
-});
+}
 
 fn client(lines: &[&[u8]], is_trusted: fn(IpAddr) -> bool) -> SocketAddr {
     let header = |value| Header { name: "X-Forwarded-For", value };

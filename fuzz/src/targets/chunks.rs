@@ -6,19 +6,17 @@
 //! * A decoder that reads the whole text at once has the same result, and refuses the same bodies.
 //! * A body without extensions and trailers is the same for the second parser.
 
-#![no_main]
-
 use highlander::base::limits::{CHUNK_LINE_BYTES_MAX, TRAILER_BYTES_MAX};
 use highlander::wire::http::body::{ChunkError, Chunks};
-use highlander_fuzz::{cuts, second};
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::{cuts, second};
+
+pub fn on_input(bytes: &[u8]) {
     let whole = fed(&[bytes]);
     check_cuts(bytes, &whole);
     check_bounds(bytes, &whole);
     check_reference_agrees(bytes, &whole);
-});
+}
 
 /// Inputs up to this length are also fed byte by byte.
 const SINGLE_BYTES_MAX: usize = 512;

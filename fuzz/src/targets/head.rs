@@ -10,8 +10,6 @@
 //!   headroom.
 //! * Through the common head an endpoint gets the same lines, and the same target.
 
-#![no_main]
-
 use std::sync::LazyLock;
 
 use highlander::base::limits::{BODY_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX};
@@ -21,12 +19,12 @@ use highlander::wire::http::head::{
 use highlander::wire::http::rewrite::{
     AddedHeaders, EndpointPath, LENGTH_LINE_BYTES_MAX, Route, TargetMapping, finish_head,
 };
-use highlander_fuzz::cuts;
-use highlander_fuzz::lines::Lines;
-use highlander_fuzz::second::{self, Body, Refused};
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::cuts;
+use crate::lines::Lines;
+use crate::second::{self, Body, Refused};
+
+pub fn on_input(bytes: &[u8]) {
     let mut room = header_room();
     let whole = Head::parse(bytes, &mut room);
     check_cuts(bytes, &whole);
@@ -39,7 +37,7 @@ fuzz_target!(|bytes: &[u8]| {
         check_rewritten(&head, route);
         check_by_common(&head, route);
     }
-});
+}
 
 /// The first header is also likely to come from a source, the second is not.
 const ADDED: [(&str, &str); 2] = [("Accept-Encoding", "identity"), ("X-Added", "1")];

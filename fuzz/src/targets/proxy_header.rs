@@ -7,17 +7,15 @@
 //!   reads a header, one that does not refuses the request.
 //! * A client that is named is named again by the same header, written in version 2.
 
-#![no_main]
-
 use std::net::{IpAddr, SocketAddr};
 
 use highlander::base::limits::PROXY_HEADER_BYTES_MAX;
 use highlander::wire::http::head::{Head, header_room};
 use highlander::wire::proxy_protocol::{ProxyHeader, parse};
-use highlander_fuzz::cuts;
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::cuts;
+
+pub fn on_input(bytes: &[u8]) {
     let whole = parse(bytes);
     for cut in cuts::of(bytes).into_iter().chain(0..bytes.len().min(128)) {
         let begun = parse(&bytes[..cut]);
@@ -34,7 +32,7 @@ fuzz_target!(|bytes: &[u8]| {
         let expected = ProxyHeader::Present { client: Some(client), bytes: again.len() };
         assert_eq!(parse(&again), Ok(Some(expected)));
     }
-});
+}
 
 /// The header of version 2 that names `client`.
 fn written(client: SocketAddr) -> Vec<u8> {

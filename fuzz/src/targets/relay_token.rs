@@ -5,28 +5,23 @@
 //! * Sealed as the content of a token they are read without a panic, and written as the same again.
 //! * A head with that header, wherever it stands and however often, goes on without it.
 
-#![no_main]
-
 use highlander::base::time::UnixMillis;
 use highlander::cluster::relay_token::RelayToken;
 use highlander::wire::http::head::{Head, header_room};
 use highlander::wire::http::rewrite::Route;
 use highlander::wire::seal::{Seal, Stamp};
-// Links the allocator that bounds memory, and the fixed hash keys.
-use highlander_fuzz as _;
-use libfuzzer_sys::fuzz_target;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
 const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 
-fuzz_target!(|bytes: &[u8]| {
+pub fn on_input(bytes: &[u8]) {
     let seal = Seal::without_key("a").for_relay_tokens();
     assert!(RelayToken::open(&seal, bytes, NOW).is_err());
     check_content(&seal, bytes);
     check_head(bytes);
-});
+}
 
 fn check_content(seal: &Seal, bytes: &[u8]) {
     let stamp = Stamp { process: NOW.0 as u64, sequence: 0 };

@@ -11,8 +11,6 @@
 //!   faults in labels of series without a point divide the two.
 //! * A made request has the series that it was made of, the same in both versions.
 
-#![no_main]
-
 use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::identity::SYMBOL_BYTES;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
@@ -22,16 +20,16 @@ use highlander::wire::remote_write::replica_labels::ReplicaLabels;
 use highlander::wire::remote_write::samples::{Reading, Sample, SampleReader};
 use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
 use highlander::wire::remote_write::snappy;
-use highlander_fuzz::choices::Choices;
-use highlander_fuzz::cuts;
-use highlander_fuzz::made::{Body, World, spoil, written};
-use highlander_fuzz::memory::MEMORY;
-use highlander_fuzz::schema::{self, Request};
-use highlander_fuzz::support::bodies::Random;
-use highlander_fuzz::support::reference::{self, Labels};
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::choices::Choices;
+use crate::cuts;
+use crate::made::{Body, World, spoil, written};
+use crate::memory::MEMORY;
+use crate::schema::{self, Request};
+use crate::support::bodies::Random;
+use crate::support::reference::{self, Labels};
+
+pub fn on_input(bytes: &[u8]) {
     let Some((how, rest)) = bytes.split_first() else { return };
     let variant = usize::from(how / 4);
     let choices = &mut Choices::of(rest);
@@ -46,7 +44,7 @@ fuzz_target!(|bytes: &[u8]| {
             check_body(body.protocol, &body.bytes, variant);
         }
     }
-});
+}
 
 /// Larger bodies are only compared with the bounds: the slow parsers have none.
 const DECODED_BYTES_MAX: usize = 1 << 20;

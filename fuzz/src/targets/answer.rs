@@ -9,19 +9,17 @@
 //! * `AnswerHead::append_head` writes exactly the expected lines, and both parsers read its head
 //!   with the same status and framing.
 
-#![no_main]
-
 use highlander::base::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
 use highlander::wire::http::answer::{
     AnswerError, AnswerFraming, AnswerHead, ParsedAnswer, RequestMethod, parse,
 };
 use highlander::wire::http::head::{Persistence, Version};
-use highlander_fuzz::cuts;
-use highlander_fuzz::lines::Lines;
-use highlander_fuzz::second::{self, Body};
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::cuts;
+use crate::lines::Lines;
+use crate::second::{self, Body};
+
+pub fn on_input(bytes: &[u8]) {
     for asked in [RequestMethod::Other, RequestMethod::Head] {
         let whole = parse(bytes, asked);
         check_cuts(bytes, asked, whole);
@@ -38,7 +36,7 @@ fuzz_target!(|bytes: &[u8]| {
             }
         }
     }
-});
+}
 
 fn check_cuts(bytes: &[u8], asked: RequestMethod, whole: Result<ParsedAnswer, AnswerError>) {
     for cut in cuts::of(bytes) {

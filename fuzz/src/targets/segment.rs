@@ -6,8 +6,6 @@
 //!   none of an earlier segment in the same file.
 //! * The walk takes no more memory than the length of the segment.
 
-#![no_main]
-
 use std::io;
 
 use highlander::base::source_key::SourceKey;
@@ -17,8 +15,8 @@ use highlander::queue::io::disk::Disk;
 use highlander::queue::io::reader::{SegmentStep, SegmentWalk};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;
-use highlander_fuzz::records;
-use libfuzzer_sys::fuzz_target;
+
+use crate::records;
 
 const SALT: Salt = Salt(0xfeed);
 
@@ -27,7 +25,7 @@ struct Memory(Vec<u8>);
 /// Lower numbers belong to earlier segments.
 const FIRST: u64 = 1000;
 
-fuzz_target!(|bytes: &[u8]| {
+pub fn on_input(bytes: &[u8]) {
     let number = Sequence(FIRST);
     let mut disk = Memory(SegmentHead { number, salt: SALT }.encode().to_vec());
     let expected = build(bytes, &mut disk.0);
@@ -48,7 +46,7 @@ fuzz_target!(|bytes: &[u8]| {
         }
     }
     assert_eq!(found, expected);
-});
+}
 
 /// Appends records, some of them damaged, and other bytes, as the input says. Returns the numbers
 /// of the whole records.

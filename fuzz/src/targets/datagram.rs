@@ -7,26 +7,24 @@
 //! * As messages of a node with the right key they do not panic, whatever came before; the number
 //!   of datagrams sent for each is bounded.
 
-#![no_main]
-
 use highlander::base::time::Millis;
 use highlander::cluster::node::Node;
 use highlander::cluster::swim::Swim;
 use highlander::wire::seal::{ClusterKeys, PAYLOAD_BYTES_MAX, Seal, Stamp};
-use highlander_fuzz::choices::Choices;
-use libfuzzer_sys::fuzz_target;
+
+use crate::choices::Choices;
 
 const KEYS: [&str; 2] = [
     "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=",
     "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=",
 ];
 
-fuzz_target!(|bytes: &[u8]| {
+pub fn on_input(bytes: &[u8]) {
     let ours = seal_of(KEYS[0], "a");
     assert!(ours.open(bytes).is_err());
     check_seal(&ours, bytes);
     check_messages(bytes);
-});
+}
 
 fn seal_of(key: &str, name: &str) -> Seal {
     Seal::with_keys(&ClusterKeys::parse(key).expect("a good key"), name)

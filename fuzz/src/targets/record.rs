@@ -6,8 +6,6 @@
 //! * The search for the next record skips none, wherever the bytes before it are cut.
 //! * A head of a segment and a mark are read as written, or not at all.
 
-#![no_main]
-
 use highlander::base::source_key::SourceKey;
 use highlander::base::time::UnixMillis;
 use highlander::queue::format::{
@@ -15,11 +13,11 @@ use highlander::queue::format::{
 };
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::write_request::WriteRequest;
-use highlander_fuzz::choices::Choices;
-use highlander_fuzz::records;
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::choices::Choices;
+use crate::records;
+
+pub fn on_input(bytes: &[u8]) {
     let mut choices = Choices::of(bytes);
     let salt = Salt(choices.byte().into());
     check_any(bytes, salt);
@@ -38,7 +36,7 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(&read.1.bytes().0[..], bytes);
     check_changed(&record, salt, &mut choices);
     check_found(bytes, &record, salt, &mut choices);
-});
+}
 
 fn read(record: &[u8], salt: Salt) -> Option<(RecordMeta, WriteRequest)> {
     let frame = Frame::decode(record, salt)?;

@@ -7,20 +7,18 @@
 //! * Selecting everything gives the request unchanged, and no selection is longer.
 //! * Stale markers for the examples of a reading end exactly those series.
 
-#![no_main]
-
 use highlander::base::time::UnixMillis;
 use highlander::wire::remote_write::protocol::{Protocol, STALE_MARKER};
 use highlander::wire::remote_write::samples::{Alias, Kind, RoughValue, Sample, SampleReader};
 use highlander::wire::remote_write::selection::stale_markers;
 use highlander::wire::remote_write::series::SeriesHasher;
-use highlander_fuzz::choices::Choices;
-use highlander_fuzz::made::{Body, World, spoil};
-use highlander_fuzz::support::bodies::{MadeSeries, Random};
-use highlander_fuzz::support::reference;
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::choices::Choices;
+use crate::made::{Body, World, spoil};
+use crate::support::bodies::{MadeSeries, Random};
+use crate::support::reference;
+
+pub fn on_input(bytes: &[u8]) {
     let choices = &mut Choices::of(bytes);
     let all = World::make(choices).series(choices);
     let mut body = Body::make(choices, &all);
@@ -30,7 +28,7 @@ fuzz_target!(|bytes: &[u8]| {
     check_stale_markers(&body, &aliases);
     spoil(choices, &mut body.bytes);
     check_selections(&body, &aliases, random);
-});
+}
 
 /// Above the size of a made body, its labels written out included.
 const DECODED_BYTES_MAX: usize = 4 << 20;

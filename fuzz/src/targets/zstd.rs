@@ -7,19 +7,17 @@
 //! * A second decoder that accepts the frame reads the same in it.
 //! * The first time of a request and its points are those of the same request in snappy.
 
-#![no_main]
-
 use highlander::wire::remote_write::encoding::{Decoder, Encoding};
 use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::{snappy, zstd};
-use highlander_fuzz::memory::MEMORY;
-use highlander_fuzz::support::bodies::in_zstd;
-use libfuzzer_sys::fuzz_target;
 use zstd_safe::CParameter::{ChecksumFlag, ContentSizeFlag};
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::memory::MEMORY;
+use crate::support::bodies::in_zstd;
+
+pub fn on_input(bytes: &[u8]) {
     let Some((how, rest)) = bytes.split_first() else { return };
     if how % 2 == 0 {
         check_frame(rest);
@@ -35,7 +33,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut changed = frame;
     changed[at] = changed[at].wrapping_add(how / 2);
     check_frame(&changed);
-});
+}
 
 /// Limits that are often reached, and one that a fuzzer's input rarely reaches.
 const LIMITS: [usize; 4] = [0, 100, 4096, 1 << 20];

@@ -4,8 +4,6 @@
 //! * Nothing panics, and no invariant of the ledger fails.
 //! * A ledger with its shortcuts sends, releases and counts exactly as one without them.
 
-#![no_main]
-
 use highlander::base::out_of_order::OutOfOrder;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
@@ -15,8 +13,8 @@ use highlander::ledger::group_ledger::{
 use highlander::ledger::state::sources::RankedSource;
 use highlander::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
-use highlander_fuzz::choices::Choices;
-use libfuzzer_sys::fuzz_target;
+
+use crate::choices::Choices;
 
 const STEP_MS: i64 = 16_000;
 const SOURCES: usize = 3;
@@ -24,10 +22,10 @@ const SOURCES: usize = 3;
 /// A run of a thousand inputs shows as much as a longer one, and takes milliseconds.
 const BYTES_MAX: usize = 4000;
 
-fuzz_target!(|bytes: &[u8]| {
+pub fn on_input(bytes: &[u8]) {
     let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
     assert_eq!(run(true, bytes), run(false, bytes));
-});
+}
 
 /// Returns all that the ledger has done. Most choices are those of healthy replicas.
 fn run(uses_fast_path: bool, bytes: &[u8]) -> Vec<String> {

@@ -9,17 +9,12 @@
 //!   refused one, unless there is a group in it.
 //! * A message that is built anew from the shown series shows them again.
 
-#![no_main]
-
 use highlander::wire::remote_write::protobuf::ProtobufError;
 use highlander::wire::remote_write::snappy::{self, SnappyError};
 use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder, walk};
-// Links the allocator that bounds memory, and the fixed hash keys.
-use highlander_fuzz as _;
-use libfuzzer_sys::fuzz_target;
 use prost::Message as _;
 
-fuzz_target!(|bytes: &[u8]| {
+pub fn on_input(bytes: &[u8]) {
     // Without a limit, a block that declares much is caught by the fuzzer's own bound on memory.
     if let Ok(message) = snappy::decode(bytes, usize::MAX) {
         assert_eq!(snappy::declared_bytes(bytes), Ok(message.len()));
@@ -34,7 +29,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
     check_encoded_again(bytes);
     check_walk(bytes);
-});
+}
 
 /// Low enough to be reached often.
 const DECODED_BYTES_MAX: usize = 4 * 1024;

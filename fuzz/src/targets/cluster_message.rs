@@ -6,8 +6,6 @@
 //! * With leases required, a node leads only with the promises of a majority, and no message of one
 //!   node counts as the promises of two.
 
-#![no_main]
-
 use std::net::SocketAddr;
 
 use highlander::base::limits::GROUP_STATUSES_MAX;
@@ -17,10 +15,10 @@ use highlander::cluster::message::ClusterMessage;
 use highlander::cluster::node::Node;
 use highlander::election::source::GroupName;
 use highlander::wire::seal::{PAYLOAD_BYTES_MAX, Stamp};
-use highlander_fuzz::choices::Choices;
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::choices::Choices;
+
+pub fn on_input(bytes: &[u8]) {
     let Some((kind, rest)) = bytes.split_first() else { return };
     let leases = match kind % 3 {
         0 => LeaseKind::None,
@@ -42,7 +40,7 @@ fuzz_target!(|bytes: &[u8]| {
         member.on_time(Millis(now));
         check(&mut member, leases);
     }
-});
+}
 
 fn address(last: u8) -> SocketAddr {
     ([10, 0, 0, last], 6746).into()

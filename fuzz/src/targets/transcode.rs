@@ -7,20 +7,18 @@
 //! * A repaired request has the samples that it had, but for those that are counted as taken out. It has
 //!   nothing more to repair.
 
-#![no_main]
-
 use highlander::wire::remote_write::converted::ConvertedHistograms;
 use highlander::wire::remote_write::invalid_series::repair;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
 use highlander::wire::remote_write::series::SeriesHasher;
 use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::write_request::WriteRequest;
-use highlander_fuzz::choices::Choices;
-use highlander_fuzz::made::{Body, World, spoil};
-use highlander_fuzz::support::reference::{self, Labels};
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+use crate::choices::Choices;
+use crate::made::{Body, World, spoil};
+use crate::support::reference::{self, Labels};
+
+pub fn on_input(bytes: &[u8]) {
     let Some((how, rest)) = bytes.split_first() else { return };
     let choices = &mut Choices::of(rest);
     match how % 4 {
@@ -35,7 +33,7 @@ fuzz_target!(|bytes: &[u8]| {
             check(body.protocol, &body.bytes);
         }
     }
-});
+}
 
 /// Low enough to be reached.
 const DECODED_BYTES_MAX: usize = 1 << 15;

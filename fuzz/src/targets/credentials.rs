@@ -2,8 +2,6 @@
 //!
 //! Whatever an issuer answers, the head with its credential is one head, with one `Authorization`.
 
-#![no_main]
-
 use highlander::base::secret::Secret;
 use highlander::base::time::UnixMillis;
 use highlander::credentials::aws_profiles::Profiles;
@@ -12,11 +10,10 @@ use highlander::credentials::issued;
 use highlander::credentials::sigv4::Signer;
 use highlander::wire::http::forward_proxy::{ForwardProxy, ProxyRules};
 use highlander::wire::http::url::Scheme;
-use libfuzzer_sys::fuzz_target;
 
 const NOW: UnixMillis = UnixMillis(1_770_000_000_000);
 
-fuzz_target!(|data: &[u8]| {
+pub fn on_input(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     Profiles::of(&text, &text);
     let for_http = ForwardProxy::parse(&text, Secret(String::new())).ok();
@@ -37,4 +34,4 @@ fuzz_target!(|data: &[u8]| {
         assert_eq!(made.matches("\nAuthorization: ").count(), 1);
         credential.redact_in(&mut data.to_vec());
     }
-});
+}

@@ -2,15 +2,10 @@
 //!
 //! Claim, for any fields behind a right checksum: a record that was read is read alike after it was written again.
 
-#![no_main]
-
 use highlander::journal::record::{COPY_SALT, Records};
 use highlander::wire::remote_write::write_request::digest_of;
-// Links the allocator that bounds memory, and the fixed hash keys.
-use highlander_fuzz as _;
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|fields: &[u8]| {
+pub fn on_input(fields: &[u8]) {
     Records::of(fields, COPY_SALT).for_each(drop);
     let checksum = COPY_SALT.checksum_of_request(0, fields, digest_of(b"body"));
     let lengths = [fields.len() as u32, 4].map(u32::to_be_bytes);
@@ -20,4 +15,4 @@ fuzz_target!(|fields: &[u8]| {
     record.put_without_body(COPY_SALT, &mut again);
     again.extend_from_slice(record.content.body);
     assert_eq!(Records::of(&again, COPY_SALT).collect::<Vec<_>>(), [record]);
-});
+}
