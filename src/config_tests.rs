@@ -37,6 +37,7 @@ fn every_fault_is_named_at_once() {
         max_body: some("big"),
         remote_password: Some(Secret("x".into())),
         cluster_bind: some("0.0.0.0:6746"),
+        cluster_advertise: some("10.0.0.1"),
         instance_id: some("a\r\nb"),
         ..Cli::default()
     });
@@ -101,6 +102,7 @@ fn a_cluster_is_read_from_its_flags() {
     assert_eq!((cluster.size, cluster.mode), (Some(3), ClusterMode::Mirror));
     assert_eq!((cluster.name.as_str(), cluster.keys), ("highlander", None));
     assert_eq!(Config::from_cli(&Cli::default()).expect("no flags").cluster, None);
+    let file = pem_files();
     for urls in [
         &["etcds://a:2379,[::1]:7/"][..],
         &[" ETCDS://a:2379, [::1]:7"],
@@ -111,6 +113,7 @@ fn a_cluster_is_read_from_its_flags() {
         let config = Config::from_cli(&Cli {
             cluster_bind: some("127.0.0.1"),
             cluster_lease: urls.iter().map(|url| (*url).to_owned()).collect(),
+            cluster_lease_ca_file: file("certificate"),
             ..Cli::default()
         });
         let etcd = config.expect("good flags").cluster.and_then(|cluster| cluster.etcd);
@@ -198,7 +201,7 @@ fn a_password_is_shown_nowhere() {
 
 #[test]
 fn a_password_may_be_saved_by_powershell() {
-    let path = std::env::temp_dir().join(format!("highlander-password-{}", std::process::id()));
+    let path = tempfile::NamedTempFile::new().expect("a new file").into_temp_path();
     let bytes: Vec<u8> = "\u{feff}geheim\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(&path, bytes).expect("a new file");
     let config = Config::from_cli(&Cli {
@@ -206,7 +209,6 @@ fn a_password_may_be_saved_by_powershell() {
         remote_password_file: Some(path.display().to_string()),
         ..Cli::default()
     });
-    let _ = std::fs::remove_file(&path);
     let secret = config.expect("it is good").endpoints[0].authorization.clone();
     assert_eq!(secret, Some(Secret("Basic bWU6Z2VoZWlt".into())));
 }
@@ -266,19 +268,9 @@ fn series_are_merged_unless_another_mode_is_named() {
     assert_eq!(found, ["--merge 'all' is none of series, source, off"]);
 }
 
-/// Folder that is deleted with the test.
-struct Folder(std::path::PathBuf);
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 /// Makes certificates and keys, which are deleted with the returned function.
-fn pem_files(test: &str) -> impl Fn(&str) -> Option<String> {
-    let dir = std::env::temp_dir().join(format!("highlander-{test}-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a new folder");
+fn pem_files() -> impl Fn(&str) -> Option<String> {
+    let dir = tempfile::tempdir().expect("a new folder");
     let made = || rcgen::generate_simple_self_signed(vec!["a".into()]).expect("a good name");
     let (one, other) = (made(), made());
     for (name, text) in [
@@ -288,15 +280,14 @@ fn pem_files(test: &str) -> impl Fn(&str) -> Option<String> {
         ("nothing", "no PEM in here".to_owned()),
         ("broken", "-----BEGIN CERTIFICATE-----\n???\n-----END CERTIFICATE-----\n".to_owned()),
     ] {
-        std::fs::write(dir.join(name), text).expect("a new file");
+        std::fs::write(dir.path().join(name), text).expect("a new file");
     }
-    let folder = Folder(dir);
-    move |name| folder.0.join(name).to_str().map(str::to_owned)
+    move |name| dir.path().join(name).to_str().map(str::to_owned)
 }
 
 #[test]
 fn tls_is_set_up_as_in_a_tls_config() {
-    let file = pem_files("good");
+    let file = pem_files();
     let config = Config::from_cli(&Cli {
         remote: some("https://a"),
         remote_ca_file: file("certificate"),
@@ -324,8 +315,9 @@ fn tls_is_set_up_as_in_a_tls_config() {
 
 #[test]
 fn every_fault_of_tls_is_named() {
-    let file = pem_files("bad");
-    let https = || Cli { remote: some("https://a"), ..Cli::default() };
+    let file = pem_files();
+    let https =
+        || Cli { remote: some("https://a"), remote_ca_file: file("certificate"), ..Cli::default() };
     let pair = |certificate: &str, key: &str| Cli {
         remote_cert_file: file(certificate),
         remote_key_file: file(key),
@@ -351,6 +343,7 @@ fn every_fault_of_tls_is_named() {
     let found = faults(Cli {
         remote: some("http://a"),
         remote_insecure_skip_verify: Some(true),
+        remote_ca_file: None,
         ..pair("certificate", "key")
     });
     assert_eq!(found.len(), 2, "{found:?}");
@@ -359,7 +352,7 @@ fn every_fault_of_tls_is_named() {
 
 #[test]
 fn the_files_for_an_etcd_are_judged_as_those_for_an_endpoint() {
-    let file = pem_files("etcd");
+    let file = pem_files();
     let of = |ca: &str, certificate: &str, key: &str| Cli {
         cluster_bind: some("127.0.0.1:0"),
         cluster_lease: vec!["etcds://a:1".into()],
@@ -440,7 +433,7 @@ fn headers_that_name_tenants_are_read_unless_they_could_not_or_should_not() {
 
 #[test]
 fn a_cluster_without_a_key_asks_nobody_who_pushes() {
-    let path = std::env::temp_dir().join(format!("highlander-web-{}.yml", std::process::id()));
+    let path = tempfile::NamedTempFile::new().expect("a new file").into_temp_path();
     std::fs::write(&path, "basic_auth_users: {}\n").expect("a new file");
     let cli = Cli {
         web_config: Some(path.display().to_string()),
@@ -450,10 +443,10 @@ fn a_cluster_without_a_key_asks_nobody_who_pushes() {
     let faults = Config::from_cli(&cli).expect_err("whoever knows the name would be a node");
     assert_eq!(faults.len(), 1);
     assert!(faults[0].contains("--web-config needs --cluster-key-file"), "{faults:?}");
-    let _ = std::fs::remove_file(&path);
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs IPv6")]
 fn a_node_advertises_an_address_of_its_peers_family() {
     let of = |bind: &str| {
         let cli = Cli {
@@ -466,8 +459,5 @@ fn a_node_advertises_an_address_of_its_peers_family() {
         Config::from_cli(&cli).map(|it| it.cluster.expect("a cluster").advertise.to_string())
     };
     assert!(format!("{:?}", of("0.0.0.0:6746")).contains("all peers are IPv6"));
-    // A machine without IPv6 has no route to this peer.
-    if std::net::UdpSocket::bind("[::1]:0").is_ok() {
-        assert_eq!(of("[::]:6746").ok(), some("[::1]:6746"));
-    }
+    assert_eq!(of("[::]:6746").ok(), some("[::1]:6746"));
 }

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_folder_is_the_same_however_it_is_written() {
-        let base = std::env::temp_dir().join(format!("highlander-places-{}", std::process::id()));
+        let folder = tempfile::tempdir().expect("a new folder");
+        let base = folder.path();
         std::fs::create_dir_all(base.join("a/b")).expect("a new folder");
         std::os::unix::fs::symlink(base.join("a/b"), base.join("link")).expect("a new link");
         let wanted = real(&base.join("a/b/q"));
@@ -103,6 +104,5 @@ mod tests {
         for other in ["a/q", "link/../q", "b/q"] {
             assert_ne!(real(&base.join(other)), wanted, "{other}");
         }
-        let _ = std::fs::remove_dir_all(&base);
     }
 }

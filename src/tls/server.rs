@@ -154,8 +154,7 @@ mod tests {
 
     #[test]
     fn a_client_may_show_a_certificate_that_is_listed_itself_for_as_long_and_what_it_is_for() {
-        let dir = std::env::temp_dir().join(format!("highlander-listed-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a new folder");
+        let dir = tempfile::tempdir().expect("a new folder");
         let made = |purposes: &[ExtendedKeyUsagePurpose], until: i32| {
             let mut params = CertificateParams::new(vec!["a".into()]).expect("a good name");
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -172,11 +171,11 @@ mod tests {
             (made(&[], 2001), false),
         ];
         let listed: String = cases.iter().map(|(certificate, _)| certificate.pem()).collect();
-        std::fs::write(dir.join("ca.pem"), listed).expect("a new file");
+        std::fs::write(dir.path().join("ca.pem"), listed).expect("a new file");
         let files = ServerTlsFiles {
             certificate: PathBuf::new(),
             key: PathBuf::new(),
-            authority: Some(dir.join("ca.pem")),
+            authority: Some(dir.path().join("ca.pem")),
             client_auth: ClientAuth::Required,
             versions: TlsVersions::default(),
         };
@@ -189,7 +188,6 @@ mod tests {
             assert_eq!(admits(certificate), *expected, "{place}");
         }
         assert!(!admits(&made(&[], 2900)), "of another authority");
-        let _ = std::fs::remove_dir_all(&dir);
     }
 
     fn made(names: &[&str], common: Option<DnValue>) -> CertificateDer<'static> {

@@ -571,6 +571,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(feature = "all-tests"), ignore = "needs IPv6")]
     fn an_address_of_either_version_is_dialled_without_delay() {
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let listener = TcpListener::bind(address).expect("a port of each version");

@@ -1,4 +1,4 @@
-use std::path::PathBuf;
+use std::path::Path;
 
 use super::*;
 use crate::election::group_state::GroupRegistry;
@@ -18,12 +18,8 @@ struct Process {
     opened: OpenedHoldDir<LockedDir>,
 }
 
-fn folder(name: &str) -> PathBuf {
-    std::env::temp_dir().join(format!("highlander-hold-{name}-{}", std::process::id()))
-}
-
 impl Process {
-    fn start(name: &str) -> Process {
+    fn start(folder: &Path) -> Process {
         static TIME: SimulatedTime = SimulatedTime::at(1);
         let groups = GroupRegistry::new(1, 10);
         let settings = HoldDirSettings {
@@ -31,7 +27,7 @@ impl Process {
             memory_bytes_max: 1 << 20,
             replica_labels: Arc::default(),
         };
-        let disk = LockedDir::open(&folder(name)).expect("a folder of its own");
+        let disk = LockedDir::open(folder).expect("a folder of its own");
         let opened = recovery::open(disk, &settings, &groups, Clock::new(&TIME));
         Process { opened: opened.expect("it is readable"), groups }
     }
@@ -57,7 +53,8 @@ impl Process {
 
 #[test]
 fn a_group_that_is_stuck_keeps_its_requests_and_not_the_files_of_others() {
-    let mut process = Process::start("stuck");
+    let folder = tempfile::tempdir().expect("a new folder");
+    let mut process = Process::start(folder.path());
     for time in 1..=2000 {
         assert_eq!(process.hold("busy", time, time), Ok(()), "at {time}");
         if time % 100 == 1 {
@@ -67,19 +64,18 @@ fn a_group_that_is_stuck_keeps_its_requests_and_not_the_files_of_others() {
     let files = process.opened.dir.disk.list().expect("it is readable");
     assert!(files.iter().map(|(_, bytes)| bytes).sum::<u64>() <= BYTES_MAX, "{files:?}");
     drop(process);
-    let OpenedHoldDir { held, warnings, .. } = Process::start("stuck").opened;
+    let OpenedHoldDir { held, warnings, .. } = Process::start(folder.path()).opened;
     assert_eq!((held, warnings), (20 + 1, vec![]));
-    std::fs::remove_dir_all(folder("stuck")).expect("it is ours");
 }
 
 #[test]
 fn a_full_folder_has_room_again_when_its_requests_are_covered_after_a_restart_too() {
-    let mut process = Process::start("full");
+    let folder = tempfile::tempdir().expect("a new folder");
+    let mut process = Process::start(folder.path());
     let taken = (1..1000).take_while(|time| process.hold("g", *time, 0).is_ok()).count();
     assert_eq!(process.hold("g", 1000, 0), Err(HoldDirFault::Full));
     drop(process);
-    let mut process = Process::start("full");
+    let mut process = Process::start(folder.path());
     assert!(taken > 100 && process.opened.held == taken, "{taken}");
     assert!((1001..2000).all(|time| process.hold("g", time, time).is_ok()));
-    std::fs::remove_dir_all(folder("full")).expect("it is ours");
 }

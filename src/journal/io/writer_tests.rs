@@ -1,7 +1,6 @@
 use std::fs::File;
 use std::io::Read as _;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
 use std::sync::atomic::AtomicUsize;
 
 use super::*;
@@ -65,7 +64,7 @@ impl Disk for GatedDisk {
 
 /// A writer whose first write hangs, and one core.
 struct Rig {
-    path: PathBuf,
+    folder: tempfile::TempDir,
     thread: WriterThread,
     gate: Sender<()>,
     writes: Arc<AtomicUsize>,
@@ -83,17 +82,17 @@ fn open<D: Disk + Clone>(disk: D, groups: &GroupRegistry) -> OpenedHoldDir<D> {
 }
 
 impl Rig {
-    fn hung(name: &str) -> Rig {
-        let name = format!("highlander-writer-{name}-{}", std::process::id());
-        let (path, groups) = (std::env::temp_dir().join(name), GroupRegistry::new(1, 10));
+    fn hung() -> Rig {
+        let (folder, groups) =
+            (tempfile::tempdir().expect("a new folder"), GroupRegistry::new(1, 10));
         let ((gate, closed), writes) = (bounded(0), Arc::<AtomicUsize>::default());
-        let dir = LockedDir::open(&path).expect("a folder of its own");
+        let dir = LockedDir::open(folder.path()).expect("a folder of its own");
         let dir = open(GatedDisk { dir, gate: closed, writes: writes.clone() }, &groups).dir;
         let thread = WriterThread::start(dir, Clock::start()).expect("two threads");
         let (waker, woken) = UnixStream::pair().expect("a pair of sockets");
         woken.set_read_timeout(Some(TIMEOUT.into())).expect("a live socket");
         let core = (Arc::new(CoreWaker::new(waker)), woken);
-        let mut rig = Rig { path, thread, gate, writes, groups, core };
+        let mut rig = Rig { folder, thread, gate, writes, groups, core };
         let first = rig.hold(vec![0], WriteWait::UntilWritten);
         rig.core.1.read_exact(&mut [0]).expect("the timer wakes the core");
         assert!(rig.thread.writer.is_slow() && first.is_written().is_none());
@@ -119,9 +118,8 @@ impl Rig {
     fn finish(self) -> Vec<u8> {
         drop(self.gate);
         assert!(self.thread.stop(TIMEOUT));
-        let dir = LockedDir::open(&self.path).expect("the stop has unlocked it");
+        let dir = LockedDir::open(self.folder.path()).expect("the stop has unlocked it");
         let OpenedHoldDir { records, warnings, .. } = open(dir, &GroupRegistry::new(1, 10));
-        std::fs::remove_dir_all(&self.path).expect("it is ours");
         assert_eq!(warnings, [""; 0]);
         records.iter().filter_map(|it| Some(it.2.request()?.body()[0])).collect()
     }
@@ -129,7 +127,7 @@ impl Rig {
 
 #[test]
 fn records_that_gather_behind_a_slow_write_share_the_next_one_and_keep_their_order() {
-    let rig = Rig::hung("order");
+    let rig = Rig::hung();
     let waits = [WriteWait::None, WriteWait::WhileFast, WriteWait::UntilWritten];
     let hold = |number: u8| rig.hold(vec![number], waits[usize::from(number) % 3]);
     let tickets: Vec<_> = (1..=200).map(hold).collect();
@@ -144,7 +142,7 @@ fn records_that_gather_behind_a_slow_write_share_the_next_one_and_keep_their_ord
 
 #[test]
 fn a_hung_disk_takes_bounded_memory_and_standbys_are_refused_first() {
-    let rig = Rig::hung("bound");
+    let rig = Rig::hung();
     let taken = |wait| {
         let hold = |_: &u32| rig.hold(vec![1; HOLD_INBOX_BYTES_MAX / 8], wait);
         (0..100).take_while(|it| hold(it).is_written().is_none()).count()
@@ -159,8 +157,7 @@ fn a_hung_disk_takes_bounded_memory_and_standbys_are_refused_first() {
 
 #[test]
 fn a_stop_does_not_wait_for_a_hung_disk() {
-    let Rig { thread, gate, path, .. } = Rig::hung("stop");
+    let Rig { thread, gate, folder: _folder, .. } = Rig::hung();
     assert!(!thread.stop(Millis(1)));
     drop(gate);
-    std::fs::remove_dir_all(path).expect("it is ours");
 }

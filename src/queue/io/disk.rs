@@ -290,18 +290,19 @@ mod tests {
 
     #[test]
     fn a_directory_that_is_in_use_is_refused() {
-        let path = std::env::temp_dir().join(format!("highlander-lock-{}", std::process::id()));
+        let folder = tempfile::tempdir().expect("a new folder");
+        let path = folder.path().join("queue");
         let first = LockedDir::open(&path).expect("nobody has it");
         let second = LockedDir::open(&path).map(|_| ()).map_err(|error| error.kind());
         assert_eq!(second, Err(io::ErrorKind::WouldBlock));
         drop(first);
         assert!(LockedDir::open(&path).is_ok(), "it was let go");
-        fs::remove_dir_all(&path).expect("it is ours");
     }
 
     #[test]
     fn a_directory_that_is_moved_is_the_same_one() {
-        let path = std::env::temp_dir().join(format!("highlander-moved-{}", std::process::id()));
+        let folder = tempfile::tempdir().expect("a new folder");
+        let path = folder.path().join("queue");
         let away = path.with_extension("away");
         let mut files = LockedDir::open(&path).expect("nobody has it");
         let file = files.create("a").expect("it is not there");
@@ -315,12 +316,12 @@ mod tests {
         assert_eq!(listed, [("b".to_owned(), 3), (LOCK.to_owned(), 0)]);
         assert!(files.open("a").is_err_and(|error| error.kind() == io::ErrorKind::NotFound));
         assert!(files.open("b").is_ok() && !path.exists());
-        fs::remove_dir_all(&away).expect("it is ours");
     }
 
     #[test]
     fn many_parts_are_written_one_behind_the_other() {
-        let path = std::env::temp_dir().join(format!("highlander-parts-{}", std::process::id()));
+        let folder = tempfile::tempdir().expect("a new folder");
+        let path = folder.path().join("queue");
         let mut files = LockedDir::open(&path).expect("nobody has it");
         let file = files.create("segment").expect("it is not there");
         let all: Vec<u8> = (0..9000_u32).map(|it| it as u8).collect();
@@ -332,17 +333,16 @@ mod tests {
         let mut read = vec![0; all.len()];
         files.read(&file, 5, &mut read).expect("it is there");
         assert_eq!(read, all);
-        fs::remove_dir_all(&path).expect("it is ours");
     }
 
     #[test]
     fn nobody_else_can_read_what_is_stored() {
-        let path = std::env::temp_dir().join(format!("highlander-mode-{}", std::process::id()));
+        let folder = tempfile::tempdir().expect("a new folder");
+        let path = folder.path().join("queue");
         let mut files = LockedDir::open(&path).expect("nobody has it");
         let file = files.create("segment").expect("it is not there");
         let mode = file.metadata().expect("it is open").permissions().mode();
         assert_eq!(mode & 0o077, 0, "{mode:o}");
-        fs::remove_dir_all(&path).expect("it is ours");
     }
 
     #[test]
