@@ -18,6 +18,8 @@ const CEILINGS: &[(&str, [u64; 5])] = &[
     ("healthy",                [  1_401,      38,       0,       0,   1_701]),
     ("failed scrapes",         [  1_363,      92,       0,     135,       0]),
     ("missed scrapes",         [    891,     130,       7,     204,   1_020]),
+    ("pauses",                 [      0,       0,       0,       0,       0]),
+    ("pauses, failed scrapes", [    151,      12,       0,     239, 370_601]),
     ("well promoted",          [    870,      30,       0,       0,   3_060]),
     ("relabelling",            [  3_035,      10,       4,       7,       0]),
     ("rollout",                [    202,       0,       0,      16,       0]),
@@ -32,6 +34,7 @@ const CEILINGS: &[(&str, [u64; 5])] = &[
     ("cluster",                [  3_211,   2_378,  17_351,       0,       0]),
     ("cluster, hindrances",    [ 41_000,   2_597,  12_981,       0,       0]),
     ("cluster, planned stops", [      0,     187,       0,       0,       0]),
+    ("cluster, pauses",        [    146,       0,       0,       0,       0]),
     ("cluster, scaling",       [      0,       0,       0,       0,       0]),
     ("cluster, two deaths",    [ 82_838,   1_490,   9_055,       0,       0]),
     ("cluster, all killed",    [    661,     644,     680,       0,       0]),
@@ -98,7 +101,8 @@ impl Tally {
         Some(format!("{}: {} for {}", COLUMNS[column], self.counts[column], other.counts[column]))
     }
 
-    /// Prints a world's row, and asserts its ceilings. Fewer runs than `runs_min` are not judged.
+    /// Prints a world's row, and asserts its ceilings. Fewer runs than `runs_min` give no rate, but
+    /// they too must keep a ceiling of zero.
     pub fn assert_below_ceilings(&self, world: &str, is_default: bool, runs_min: u64) {
         let (_, usual) = CEILINGS.iter().find(|it| it.0 == world).expect("each world has ceilings");
         let ceilings: [u64; 5] =
@@ -112,7 +116,10 @@ impl Tally {
         let Tally { runs, rounds, .. } = self;
         println!("RATES {world}: {runs} runs, {rounds} rounds: {}", Vec::from_iter(row).join(", "));
         for ((name, rate), ceiling) in cells {
-            assert!(*runs < runs_min || rate <= ceiling, "{world}: {name} is {rate} in a million");
+            assert!(
+                *runs < runs_min && ceiling > 0 || rate <= ceiling,
+                "{world}: {name} is {rate} in a million"
+            );
         }
     }
 }

@@ -4,6 +4,9 @@ use std::fmt::Debug;
 
 use crate::rates::Tally;
 
+/// Without `all-tests` a world runs one in so many of its seeds, for they take ten times as long unoptimised.
+const ONE_IN: u64 = if cfg!(feature = "all-tests") { 1 } else { 150 };
+
 /// A simulation, as its environment variables and its command name it.
 pub struct Seeds {
     /// The environment variables begin with this.
@@ -12,25 +15,31 @@ pub struct Seeds {
 }
 
 impl Seeds {
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(format!("{}_{name}", self.prefix)).ok()
+    }
+
     fn number(&self, name: &str) -> Option<u64> {
-        std::env::var(format!("{}_{name}", self.prefix)).ok()?.parse().ok()
+        Some(self.variable(name)?.parse().expect("a number"))
     }
 
     /// Returns whether the environment asks for no seeds of its own.
-    pub fn is_default(&self) -> bool {
-        self.asked(1) == [0]
+    fn is_default(&self) -> bool {
+        ["SEED", "SEEDS", "FROM", "STEP"].iter().all(|name| self.variable(name).is_none())
     }
 
-    /// The seeds that the environment asks for, or the first `count`.
-    pub fn asked(&self, count: u64) -> Vec<u64> {
-        if let Ok(seeds) = std::env::var(format!("{}_SEED", self.prefix)) {
+    /// The seeds that the environment asks for, or the first of a world that has `count`.
+    fn asked(&self, count: u64) -> Vec<u64> {
+        if let Some(seeds) = self.variable("SEED") {
             return seeds
                 .split(',')
                 .map(|seed| seed.trim().parse().expect("a seed is a number"))
                 .collect();
         }
         let (from, step) = (self.number("FROM").unwrap_or(0), self.number("STEP").unwrap_or(1));
-        (0..self.number("SEEDS").unwrap_or(count)).map(|place| from + place * step).collect()
+        (0..self.number("SEEDS").unwrap_or(count.div_ceil(ONE_IN)))
+            .map(|place| from + place * step)
+            .collect()
     }
 
     /// Asserts that no seed fails, and returns the results.
@@ -54,17 +63,8 @@ impl Seeds {
         let count = seeds.len();
         // A test's thread has its name.
         let test = std::thread::current().name().unwrap_or(self.module).to_owned();
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        let results: Vec<Result<T, u64>> = std::thread::scope(|scope| {
-            let run_part = |part: usize| {
-                let (seeds, run, test) =
-                    (seeds.iter().copied().skip(part).step_by(threads), &run, &test);
-                let one =
-                    move |seed| guarded(|| run(seed)).map_err(|what| self.tell(seed, test, &what));
-                scope.spawn(move || seeds.map(one).collect::<Vec<_>>())
-            };
-            let parts: Vec<_> = (0..threads).map(run_part).collect();
-            parts.into_iter().flat_map(|part| part.join().expect("panics are caught")).collect()
+        let results = on_all_cores(&seeds, |&seed| {
+            guarded(|| run(seed)).map_err(|what| self.tell(seed, &test, &what))
         });
         let failed: Vec<u64> = results.iter().filter_map(|it| it.as_ref().err().copied()).collect();
         println!("{count} seeds, {} failed", failed.len());
@@ -147,6 +147,24 @@ impl Seeds {
         }
         assert!(escaped.is_empty(), "not caught: {escaped:?}");
     }
+}
+
+/// Asserts that none of these plans, which have each failed once, fails again.
+pub fn assert_pinned<P: Sync, T: Send>(plans: &[P], run: impl Fn(&P) -> Result<T, String> + Sync) {
+    for (place, result) in on_all_cores(plans, |it| guarded(|| run(it))).into_iter().enumerate() {
+        assert_eq!(result.err(), None, "plan {place}");
+    }
+}
+
+/// Returns the results in the order of the inputs.
+fn on_all_cores<I: Sync, T: Send>(inputs: &[I], run: impl Fn(&I) -> T + Sync) -> Vec<T> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
+        let parts = inputs.chunks(inputs.len().div_ceil(threads).max(1));
+        let parts =
+            Vec::from_iter(parts.map(|it| scope.spawn(|| Vec::from_iter(it.iter().map(&run)))));
+        parts.into_iter().flat_map(|it| it.join().expect("panics are caught")).collect()
+    })
 }
 
 /// A violated assertion of the production logic is a finding, too.

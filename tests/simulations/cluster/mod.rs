@@ -26,7 +26,7 @@ mod verdict;
 mod world;
 
 use crate::rates::Tally;
-use crate::seeds::Seeds;
+use crate::seeds::{Seeds, assert_pinned};
 use mutation::Mutation;
 use plan::Plan;
 use world::World;
@@ -56,15 +56,14 @@ fn the_promoted_source_flows_past_refused_samples_slow_standbys_and_rulers() {
 
 #[test]
 fn planned_stops_and_sources_that_reach_one_mirror_cost_next_to_nothing() {
-    let run = |seed, mutation| World::new(Plan::without_failed_nodes(seed, mutation)).run();
-    CLUSTER.assert_world("cluster, planned stops", SEEDS, |seed| run(seed, Mutation::None));
-    if CLUSTER.is_default() {
-        CLUSTER.assert_all_noticed(
-            SEEDS_OF_MUTATION,
-            (Mutation::None, Mutation::OF_TRANSFERS),
-            run,
-        );
-    }
+    let run = |seed| World::new(Plan::without_failed_nodes(seed, Mutation::None)).run();
+    CLUSTER.assert_world("cluster, planned stops", SEEDS, run);
+}
+
+#[test]
+fn replicas_that_stand_still_among_missed_scrapes_are_filled_in() {
+    let run = |seed| World::new(Plan::with_pauses(seed)).run();
+    CLUSTER.assert_world("cluster, pauses", SEEDS / 4, run);
 }
 
 #[test]
@@ -81,12 +80,8 @@ fn the_promoted_source_flows_after_two_deaths_in_one_outage() {
 
 #[test]
 fn the_hold_dir_outlasts_the_death_of_all_nodes_in_an_outage() {
-    let run = |seed, mutation| World::new(Plan::with_all_killed_in_an_outage(seed, mutation)).run();
-    CLUSTER.assert_world("cluster, all killed", SEEDS, |seed| run(seed, Mutation::None));
-    if CLUSTER.is_default() {
-        let mutations = (Mutation::None, &[Mutation::IgnoreJournal][..]);
-        CLUSTER.assert_all_noticed(SEEDS_OF_MUTATION / 20, mutations, run);
-    }
+    let run = |seed| World::new(Plan::with_all_killed_in_an_outage(seed, Mutation::None)).run();
+    CLUSTER.assert_world("cluster, all killed", SEEDS, run);
 }
 
 #[test]
@@ -137,12 +132,21 @@ fn seeds_that_have_stalled_the_promoted_source_or_lost_a_sample_of_it_do_so_no_m
         // A mirror's transfer is far ahead of the source's queue to a leader that knows no interval.
         Plan::of(40_022_862, Mutation::None),
     ];
-    for (place, plan) in plans.into_iter().enumerate() {
-        assert_eq!(World::new(plan).run().err(), None, "{place}");
-    }
+    assert_pinned(&plans, |plan| World::new(plan.clone()).run());
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs many seeds")]
 fn every_mutation_is_caught() {
     CLUSTER.assert_all_noticed(SEEDS_OF_MUTATION, (Mutation::None, Mutation::ALL), run);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs many seeds")]
+fn every_mutation_of_transfers_and_of_the_hold_dir_is_caught() {
+    let run = |seed, mutation| World::new(Plan::without_failed_nodes(seed, mutation)).run();
+    CLUSTER.assert_all_noticed(SEEDS_OF_MUTATION, (Mutation::None, Mutation::OF_TRANSFERS), run);
+    let run = |seed, mutation| World::new(Plan::with_all_killed_in_an_outage(seed, mutation)).run();
+    let mutations = (Mutation::None, &[Mutation::IgnoreJournal][..]);
+    CLUSTER.assert_all_noticed(SEEDS_OF_MUTATION / 20, mutations, run);
 }

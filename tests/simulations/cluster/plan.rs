@@ -196,6 +196,25 @@ impl Plan {
         plan
     }
 
+    /// No node fails. The replicas miss one scrape in ten, and stand still in turn for some rounds.
+    pub fn with_pauses(seed: u64) -> Plan {
+        let mut plan = Plan {
+            faults: Vec::new(),
+            lost_percent: 0,
+            judged_from: FIRST as i64,
+            calm: FIRST,
+            ..Plan::of(seed, Mutation::None)
+        };
+        plan.sources.iter_mut().for_each(|it| it.missed_percent = 10);
+        for replica in [0, 1, 0] {
+            let begin = plan.calm + plan.dice.between(5 * plan.interval, 8 * plan.interval);
+            plan.calm = begin + plan.dice.between(plan.interval, 6 * plan.interval);
+            plan.faults
+                .extend([(begin, Fault::Freeze(replica)), (plan.calm, Fault::Thaw(replica))]);
+        }
+        plan
+    }
+
     /// Nodes join a running cluster, perhaps around an outage, and perhaps one leaves for good.
     pub fn with_scaling(seed: u64) -> Plan {
         let mut plan = Plan {

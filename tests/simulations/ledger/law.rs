@@ -6,6 +6,7 @@
 //! | behind a hole of its series, an `up` = 0 or a stale marker | one `--hold-window` more |
 //! | behind a gap of its source | the time in which standbys' samples of the gap are stored, up to `--gap-wait` |
 //! | behind acknowledged samples of its source that the storage refuses for ever | the time until an operator skips them |
+//! | behind samples that the twin has dropped, and that a 503 of ours has made its sender keep | the time of those 503s, and that in which the sender delivers the samples |
 //!
 //! No time counts in which the storage fails, or the source can't reach the proxy. A sample needs no
 //! storing if its round is stored, or if the storage has given it an answer that ends it for a sender
@@ -54,7 +55,7 @@ impl Term<'_> {
     fn check(&self) -> Result<(), String> {
         let (mut source, mut by_series) =
             (Behind::default(), vec![Behind::default(); self.record.series.len()]);
-        let mut fills = None;
+        let (mut fills, mut kept) = (None, None);
         for Due { in_twin, series: number, sample } in self.due() {
             let (series, own) = (&self.record.series[number], &mut by_series[number]);
             let way = series.taken.get(&sample);
@@ -73,7 +74,8 @@ impl Term<'_> {
                 continue;
             }
             let fills = fills.get_or_insert_with(|| self.gap_fills());
-            let stopped = self.stopped(since, in_twin..end, fills);
+            let kept = &kept.get_or_insert_with(|| self.kept_backlogs())[self.shard(number)];
+            let stopped = self.stopped(since, in_twin..end, fills, (kept, taken));
             let has_hole = self.is_behind_hole(number, sample);
             let allowed = GRACE * self.disturbances(since..end).max(1)
                 + if has_hole { self.plan.hold_window } else { 0 };
@@ -124,6 +126,10 @@ impl Term<'_> {
 
     fn target(&self, series: usize) -> &Target {
         &self.plan.targets[series / SERIES_OF_TARGET]
+    }
+
+    fn shard(&self, series: usize) -> usize {
+        series % self.plan.senders[self.replica].shards
     }
 
     fn is_up(&self, series: usize) -> bool {
@@ -269,6 +275,24 @@ impl Term<'_> {
         periods
     }
 
+    /// Returns, for each shard, the periods in which it still had a sample that the twin had dropped, and
+    /// that had waited behind a 503 of ours.
+    fn kept_backlogs(&self) -> Vec<Vec<Range<u64>>> {
+        let mut shards = vec![Vec::new(); self.plan.senders[self.replica].shards];
+        for (number, series) in self.record.series.iter().enumerate() {
+            let shard = self.shard(number);
+            let Some(refusals) = self.record.refusals.get(&(self.replica, shard)) else { continue };
+            let own = series.dropped_by_twins.iter().filter(|it| it.0.replica == self.replica);
+            shards[shard].extend(own.filter_map(|(sample, dropped)| {
+                let scraped = self.scraped(number, *sample);
+                let refused = refusals.get(refusals.partition_point(|at| *at < scraped))?;
+                Some(*refused.max(dropped)..series.taken.get(sample)?.taken)
+                    .filter(|it| !it.is_empty())
+            }));
+        }
+        shards
+    }
+
     /// Returns whether a time lies before the end of a fault that costs the source scrapes. A death
     /// also costs those that were not sent yet.
     fn was_away_at(&self, time: i64) -> bool {
@@ -283,7 +307,14 @@ impl Term<'_> {
 
     /// Returns how long the clock stood still. What costs only us time counts from `since`, when the
     /// source was last level with its twin. So does throttling, in which the twin drops requests.
-    fn stopped(&self, since: u64, late: Range<u64>, fills: &[Range<u64>]) -> u64 {
+    /// A `kept` backlog counts if its shard has delivered it by the time that this sample was `taken`.
+    fn stopped(
+        &self,
+        since: u64,
+        late: Range<u64>,
+        fills: &[Range<u64>],
+        (kept, taken): (&[Range<u64>], u64),
+    ) -> u64 {
         let behind = since..late.end;
         let outages = self.plan.faults.iter().filter_map(|(time, fault)| match *fault {
             Fault::Throttling(_) | Fault::ThrottlingPart(_) => Some((time.clone(), behind.clone())),
@@ -300,7 +331,8 @@ impl Term<'_> {
             let last = self.record.unanswered[self.replica].iter().find(|it| it.contains(&end))?;
             Some((end..last.end, behind.clone()))
         });
-        let outages = outages.chain(hanging);
+        let kept = kept.iter().filter(|it| it.end <= taken).map(|it| (it.clone(), behind.clone()));
+        let outages = outages.chain(hanging).chain(kept);
         let stuck = self.record.stuck[self.replica].iter().map(|it| (it.clone(), behind.clone()));
         let without_fills = covered(outages.clone().chain(stuck.clone()));
         let with_fills = covered(

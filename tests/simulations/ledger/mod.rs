@@ -20,7 +20,7 @@ mod world;
 use highlander::ledger::state::counts::SampleCounts;
 
 use crate::rates::Tally;
-use crate::seeds::Seeds;
+use crate::seeds::{Seeds, assert_pinned};
 use mutation::Mutation;
 use plan::{Plan, SETTLED, Target, Values};
 use record::Record;
@@ -32,6 +32,8 @@ const SEEDS: u64 = 2_000;
 const FEW_SEEDS: u64 = 300;
 
 const LEDGER: Seeds = Seeds { prefix: "LEDGER", module: "ledger" };
+
+type PlanOf = fn(u64) -> Plan;
 
 /// A world's own check of a run. A run that fails it counts in a rate.
 type Check = fn(&Plan, &Record) -> Result<(), String>;
@@ -62,45 +64,34 @@ fn run(plan: &Plan, mutation: Mutation, check: Check) -> Result<Tally, String> {
     judge(plan, &World::run_all(true, plan, mutation)?, check)
 }
 
-/// Asserts the law and the rates of a world, and that each of the mutations is noticed in it.
-fn assert_world(
-    world: &str,
-    seeds: u64,
-    plan_of: fn(u64) -> Plan,
-    check: Check,
-    mutations: &[Mutation],
-) {
-    let run = |seed, mutation| run(&plan_of(seed), mutation, check);
-    LEDGER.assert_world(world, seeds, |seed| run(seed, Mutation::None));
-    if !mutations.is_empty() && LEDGER.is_default() {
-        LEDGER.assert_all_noticed(FEW_SEEDS, (Mutation::None, mutations), run);
-    }
+/// Asserts the law and the rates of a world.
+fn assert_world(world: &str, seeds: u64, plan_of: PlanOf, check: Check) {
+    LEDGER.assert_world(world, seeds, |seed| run(&plan_of(seed), Mutation::None, check));
 }
 
 #[test]
 fn one_fault_at_a_time_costs_nothing() {
-    assert_world("plain", SEEDS / 2, Plan::plain, NO_CHECK, Mutation::OF_PLAIN_WORLD);
+    assert_world("plain", SEEDS / 2, Plan::plain, NO_CHECK);
 }
 
 #[test]
 fn the_promoted_source_flows_whatever_fails_and_the_losses_are_reported() {
-    assert_world("mixed", SEEDS, Plan::of, check_reports, Mutation::ALL);
+    assert_world("mixed", SEEDS, Plan::of, check_reports);
 }
 
 #[test]
 fn the_promoted_source_flows_while_series_change_and_replicas_stand_still() {
-    assert_world("changing", SEEDS, Plan::with_changing_series, NO_CHECK, &[]);
+    assert_world("changing", SEEDS, Plan::with_changing_series, NO_CHECK);
 }
 
 #[test]
 fn the_promoted_source_flows_past_refused_samples_slow_standbys_and_odd_targets() {
-    assert_world("hindrances", SEEDS, Plan::with_hindrances, NO_CHECK, Mutation::HINDRANCES);
+    assert_world("hindrances", SEEDS, Plan::with_hindrances, NO_CHECK);
 }
 
 #[test]
 fn an_old_backlog_fills_what_the_storage_takes_late_and_is_not_stored_again() {
-    let mutations = [Mutation::ForgetEndedSeries, Mutation::DropLateSamples];
-    assert_world("long cut", FEW_SEEDS, Plan::with_long_cut, NO_CHECK, &mutations);
+    assert_world("long cut", FEW_SEEDS, Plan::with_long_cut, NO_CHECK);
 }
 
 #[test]
@@ -162,9 +153,21 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
         // A slow sender's request hangs at a mute storage.
         Plan::with_hindrances(9_037_531),
     ];
-    for (place, plan) in plans.iter().enumerate() {
-        assert_eq!(run(plan, Mutation::None, NO_CHECK).err(), None, "{place}");
-    }
+    assert_pinned(&plans, |plan| run(plan, Mutation::None, NO_CHECK));
+}
+
+#[test]
+fn a_sender_may_be_late_behind_what_its_twin_has_dropped_only_if_a_503_has_made_it_keep_that() {
+    // The storage answers 429 for seven minutes, and the backlog then takes 35 s to send.
+    let plan = Plan::with_hindrances(11_004_972);
+    let run = || World::run_all(true, &plan, Mutation::None).expect("the run ends").remove(0);
+    let [mut never_refused, mut never_dropped] = [run(), run()];
+    assert_eq!(law::check(&plan, &never_refused), Ok(()));
+    never_refused.refusals.clear();
+    never_dropped.series.iter_mut().for_each(|it| it.dropped_by_twins.clear());
+    assert!(
+        law::check(&plan, &never_refused).is_err() && law::check(&plan, &never_dropped).is_err()
+    );
 }
 
 #[test]
@@ -174,48 +177,17 @@ fn forgetting_a_request_may_settle_another_that_is_being_forgotten() {
 
 #[test]
 fn while_the_promoted_source_is_well_the_storage_equals_its_twin_and_nothing_is_missed() {
-    let check: Check = |plan, record| {
-        // The replicas end within one round, each at its own last scrape.
-        verdict::equals_promoted_twin(plan, record, SETTLED..plan.last_scrape() - 160_000)?;
-        match record.counts.iter().find(|it| it.late + it.before_first > 0) {
-            Some(counts) => Err(format!("{counts:?}: {:?}", plan.targets)),
-            None => Ok(()),
-        }
-    };
-    assert_world(
-        "well promoted",
-        SEEDS / 2,
-        Plan::with_well_promoted,
-        check,
-        &[Mutation::FillBySeries],
-    );
+    assert_world("well promoted", SEEDS / 2, Plan::with_well_promoted, check_twin);
 }
 
 #[test]
 fn a_query_sees_the_whole_scrape_of_one_replica() {
-    let mutations = [Mutation::FillBySeries, Mutation::LeaveOrphans];
-    assert_world(
-        "missed scrapes",
-        SEEDS / 2,
-        Plan::with_missed_scrapes,
-        verdict::judge_queries,
-        &mutations,
-    );
+    assert_world("missed scrapes", SEEDS / 2, Plan::with_missed_scrapes, verdict::judge_queries);
 }
 
 #[test]
 fn at_the_limit_of_series_the_storage_has_the_promoted_twins_samples_as_early() {
-    let check: Check = |plan, record| {
-        let limited = &plan.faults[0].0;
-        verdict::equals_promoted_twin(plan, record, limited.start + 200_000..limited.end)
-    };
-    assert_world(
-        "series limit",
-        FEW_SEEDS,
-        Plan::at_series_limit,
-        check,
-        &[Mutation::RetryAtSeriesLimit],
-    );
+    assert_world("series limit", FEW_SEEDS, Plan::at_series_limit, check_twin_at_limit);
 }
 
 #[test]
@@ -238,56 +210,96 @@ fn requests_of_a_healthy_promoted_source_go_on_whole_and_at_once_unless_a_target
             None => Ok(()),
         }
     };
-    assert_world("healthy", 2 * FEW_SEEDS, plan_of, check, &[]);
+    assert_world("healthy", 2 * FEW_SEEDS, plan_of, check);
 }
 
 #[test]
 fn up_is_not_stored_as_0_in_a_round_in_which_another_replica_has_reached_the_target() {
-    let plan_of = |seed| Plan { failed_percent: 20, ..Plan::healthy(seed) };
-    let check: Check = |plan, record| match verdict::needless_downs(plan, record) {
-        0 => Ok(()),
-        count => Err(format!("{count} rounds")),
-    };
-    assert_world("failed scrapes", FEW_SEEDS, plan_of, check, &[Mutation::TakeDownAsValue]);
+    assert_world("failed scrapes", FEW_SEEDS, Plan::with_failed_scrapes, check_downs);
 }
 
 #[test]
 fn a_relabelling_that_one_replica_gets_first_doubles_no_sum_for_a_round() {
-    assert_world("relabelling", SEEDS / 2, Plan::relabelling, verdict::judge_relabelling, &[]);
+    assert_world("relabelling", SEEDS / 2, Plan::relabelling, verdict::judge_relabelling);
 }
 
 #[test]
 fn a_rollout_that_replaces_a_target_doubles_no_sum() {
-    assert_world(
-        "rollout",
-        SEEDS / 2,
-        Plan::rollout,
-        verdict::judge_rollout,
-        &[Mutation::PairNobody],
-    );
+    assert_world("rollout", SEEDS / 2, Plan::rollout, verdict::judge_rollout);
 }
 
 #[test]
 fn a_counter_that_each_replica_counts_for_itself_stays_with_one() {
-    let (check, mutations) = (verdict::judge_own_counters, [Mutation::FillOwnCounters]);
-    assert_world("own counters", FEW_SEEDS, Plan::with_own_counters, check, &mutations);
+    assert_world("own counters", FEW_SEEDS, Plan::with_own_counters, verdict::judge_own_counters);
 }
 
 #[test]
 fn counters_that_each_replica_counts_for_itself_stall_no_sender_whatever_fails() {
-    assert_world(
-        "own counters, mixed",
-        FEW_SEEDS,
-        Plan::with_own_counters_and_any_fault,
-        NO_CHECK,
-        &[],
-    );
+    assert_world("own counters, mixed", FEW_SEEDS, Plan::with_own_counters_and_any_fault, NO_CHECK);
 }
 
 #[test]
 fn a_common_counter_with_bursts_and_resets_is_filled_like_any_series() {
     let plan_of = |seed| Plan { values: Values::CommonCounters, ..Plan::of(seed) };
-    assert_world("common counters", FEW_SEEDS, plan_of, NO_CHECK, &[]);
+    assert_world("common counters", FEW_SEEDS, plan_of, NO_CHECK);
+}
+
+#[test]
+fn replicas_that_stand_still_are_filled_in_also_among_failing_scrapes() {
+    assert_world("pauses", FEW_SEEDS, |seed| Plan::with_pauses(seed, 0), NO_CHECK);
+    assert_world(
+        "pauses, failed scrapes",
+        FEW_SEEDS,
+        |seed| Plan::with_pauses(seed, 10),
+        check_downs,
+    );
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs many seeds")]
+fn every_mutation_is_caught() {
+    let worlds: &[(PlanOf, Check, &[Mutation])] = &[
+        (Plan::plain, NO_CHECK, Mutation::OF_PLAIN_WORLD),
+        (Plan::of, check_reports, Mutation::ALL),
+        (Plan::with_hindrances, NO_CHECK, Mutation::HINDRANCES),
+        (Plan::with_long_cut, NO_CHECK, &[Mutation::ForgetEndedSeries, Mutation::DropLateSamples]),
+        (Plan::with_well_promoted, check_twin, &[Mutation::FillBySeries]),
+        (
+            Plan::with_missed_scrapes,
+            verdict::judge_queries,
+            &[Mutation::FillBySeries, Mutation::LeaveOrphans],
+        ),
+        (Plan::at_series_limit, check_twin_at_limit, &[Mutation::RetryAtSeriesLimit]),
+        (Plan::with_failed_scrapes, check_downs, &[Mutation::TakeDownAsValue]),
+        (|seed| Plan::with_pauses(seed, 0), NO_CHECK, &[Mutation::AwaitNoStandby]),
+        (Plan::rollout, verdict::judge_rollout, &[Mutation::PairNobody]),
+        (Plan::with_own_counters, verdict::judge_own_counters, &[Mutation::FillOwnCounters]),
+    ];
+    for &(plan_of, check, mutations) in worlds {
+        let run = |seed, mutation| run(&plan_of(seed), mutation, check);
+        LEDGER.assert_all_noticed(FEW_SEEDS, (Mutation::None, mutations), run);
+    }
+}
+
+fn check_twin(plan: &Plan, record: &Record) -> Result<(), String> {
+    // The replicas end within one round, each at its own last scrape.
+    verdict::equals_promoted_twin(plan, record, SETTLED..plan.last_scrape() - 160_000)?;
+    match record.counts.iter().find(|it| it.late + it.before_first > 0) {
+        Some(counts) => Err(format!("{counts:?}: {:?}", plan.targets)),
+        None => Ok(()),
+    }
+}
+
+fn check_twin_at_limit(plan: &Plan, record: &Record) -> Result<(), String> {
+    let limited = &plan.faults[0].0;
+    verdict::equals_promoted_twin(plan, record, limited.start + 200_000..limited.end)
+}
+
+fn check_downs(plan: &Plan, record: &Record) -> Result<(), String> {
+    match verdict::needless_downs(plan, record) {
+        0 => Ok(()),
+        count => Err(format!("{count} rounds")),
+    }
 }
 
 /// Checks that the ledger's counts are the judge's, but for a round at each end of a gap.

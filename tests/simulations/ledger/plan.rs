@@ -336,6 +336,25 @@ impl Plan {
         plan
     }
 
+    pub fn with_failed_scrapes(seed: u64) -> Plan {
+        Plan { failed_percent: 20, ..Plan::healthy(seed) }
+    }
+
+    /// The replicas of a pair stand still in turn for some rounds, and wake off their schedule.
+    pub fn with_pauses(seed: u64, failed_percent: u64) -> Plan {
+        let mut plan = Plan { judged_from: SETTLED as i64, failed_percent, ..Plan::healthy(seed) };
+        plan.senders.retain(|it| it.seat == 0);
+        plan.senders.truncate(2);
+        plan.targets.iter_mut().for_each(|it| (it.seat, it.unevenness) = (0, 0));
+        let (interval, mut begin) = (plan.targets[0].intervals[0], SETTLED);
+        for replica in [0, 1, 0] {
+            let end = begin + plan.dice.between(interval, 6 * interval);
+            plan.faults.push((begin..end, Fault::Frozen(replica)));
+            begin = end + plan.dice.between(5 * interval, 8 * interval);
+        }
+        plan
+    }
+
     /// A replica returns with a backlog. It has scrapes that the others have failed, and a target that
     /// has ended too long ago to be remembered otherwise.
     pub fn with_long_cut(seed: u64) -> Plan {

@@ -50,6 +50,8 @@ pub struct SeriesRecord {
     pub stored: Vec<Sample>,
     /// The samples that the storages of the twins have, each with the time of its last arrival.
     pub twins: BTreeMap<Sample, u64>,
+    /// The samples that the twins have dropped after a 4xx, each with the time of that answer.
+    pub dropped_by_twins: BTreeMap<Sample, u64>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -62,6 +64,8 @@ pub struct Record {
     pub stuck: Vec<Vec<Range<u64>>>,
     /// The periods from each replica's requests that a mute storage has left hanging to its next try.
     pub unanswered: Vec<Vec<Range<u64>>>,
+    /// The times at which the proxy has answered 503 by itself, by replica and shard.
+    pub refusals: BTreeMap<(usize, usize), Vec<u64>>,
     /// The times at which an operator has skipped the refused samples.
     pub skips: Vec<u64>,
     /// The number of samples that were pushed to the proxy or sent by it, and the ledger's visits to samples.
@@ -97,6 +101,7 @@ impl Record {
             elections: Vec::new(),
             stuck: vec![Vec::new(); plan.senders.len()],
             unanswered: vec![Vec::new(); plan.senders.len()],
+            refusals: BTreeMap::new(),
             skips: Vec::new(),
             traffic: 0,
             steps: 0,
@@ -113,6 +118,10 @@ impl Record {
 
     pub fn on_twin_stored(&mut self, replica: usize, point: &Point, now: u64) {
         self.series[point.series].twins.insert(sample_of(replica, point), now);
+    }
+
+    pub fn on_twin_dropped(&mut self, replica: usize, point: &Point, now: u64) {
+        self.series[point.series].dropped_by_twins.insert(sample_of(replica, point), now);
     }
 
     /// The sender of these samples gets a 429.

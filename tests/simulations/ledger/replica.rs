@@ -377,13 +377,17 @@ impl Queue {
         if shard.awaited == Some(tried.number) { &shard.out } else { &[] }
     }
 
+    pub fn retries(&self, status: u16) -> bool {
+        status >= 500 || status == 429 && self.sender.retries_throttled
+    }
+
     /// An answer comes at this time, or the connection fails, which counts as a 503.
     pub fn on_status(&mut self, tried: Try, status: u16, at: u64) {
-        let shard = &mut self.shards[tried.shard];
+        let (retries, shard) = (self.retries(status), &mut self.shards[tried.shard]);
         if shard.awaited.take_if(|it| *it == tried.number).is_none() {
             return;
         }
-        if status >= 500 || status == 429 && self.sender.retries_throttled {
+        if retries {
             shard.backoff = (2 * shard.backoff).clamp(30, 5_000);
         } else {
             shard.backoff = 0;

@@ -22,8 +22,13 @@ pub fn write_directly(
         let (points, [there, back]) =
             (replica.direct.points(tried), Reply::delays(tried.luck, dice));
         let reply = Reply::to(tried.replica, points, plan, now + there, dice);
-        let stored = points.iter().filter(|it| reply.stores(it, plan));
-        stored.for_each(|point| record.on_twin_stored(tried.replica, point, now + there));
+        for point in points {
+            if reply.stores(point, plan) {
+                record.on_twin_stored(tried.replica, point, now + there);
+            } else if !replica.direct.retries(reply.status()) {
+                record.on_twin_dropped(tried.replica, point, now + there);
+            }
+        }
         replica.direct.on_status(tried, reply.status(), reply.answered(now + there, back));
     }
 }

@@ -423,7 +423,9 @@ impl<'p> World<'p> {
         points: Vec<Point>,
     ) {
         let Admission::Taken { request, batch, is_held, is_paced } = admission else {
-            return tried.into_iter().for_each(|tried| self.answer(tried, 503));
+            let Some(tried) = tried else { return };
+            self.record.refusals.entry((replica, tried.shard)).or_default().push(self.now);
+            return self.answer(tried, 503);
         };
         let goes = batch.as_ref().map_or(0, |it| it.places.len());
         self.record.on_taken(replica, &points, (goes, is_held), self.now);

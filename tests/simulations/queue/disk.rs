@@ -122,7 +122,7 @@ impl State {
         if self.used() + (length - before) as u64 > self.capacity {
             return Err(full());
         }
-        self.inodes.get_mut(&file).expect("it is open").cached.resize(length, 0);
+        resize(&mut self.inodes.get_mut(&file).expect("it is open").cached, length);
         Ok(())
     }
 
@@ -139,7 +139,7 @@ impl State {
         let State { inodes, cached_names, durable_names, past_names, dice, torn, .. } = self;
         for inode in inodes.values_mut() {
             let length = if dice.chance(50) { inode.cached.len() } else { inode.durable.len() };
-            inode.durable.resize(length, 0);
+            resize(&mut inode.durable, length);
             for sector in std::mem::take(&mut inode.dirty) {
                 let from = sector * SECTOR;
                 let to = (from + SECTOR).min(length).min(inode.cached.len());
@@ -214,6 +214,12 @@ impl State {
     pub fn segments(&self) -> usize {
         self.cached_names.keys().filter(|name| name.ends_with(".segment")).count()
     }
+}
+
+/// Like `Vec::resize` with zeros, which takes seconds for a segment in an unoptimised build.
+fn resize(bytes: &mut Vec<u8>, length: usize) {
+    bytes.truncate(length);
+    bytes.extend_from_slice(&vec![0; length - bytes.len()]);
 }
 
 /// Recomputes the checksum of a frame whose fields are wrong.
@@ -342,7 +348,7 @@ impl Disk for SimDisk {
             return Ok(());
         }
         let inode = state.inodes.get_mut(&file.number).expect("it is open");
-        inode.durable.resize(inode.cached.len(), 0);
+        resize(&mut inode.durable, inode.cached.len());
         for sector in std::mem::take(&mut inode.dirty) {
             let to = (sector * SECTOR + SECTOR).min(inode.cached.len());
             let from = (sector * SECTOR).min(to);

@@ -542,14 +542,16 @@ fn run(seed: u64, mutation: Mutation) -> Result<world::Seen, String> {
 #[test]
 fn no_seed_violates_a_promise() {
     let seen = QUEUE.assert_all_hold(SEEDS, |seed| run(seed, Mutation::None));
+    let has_all_seeds = seen.len() as u64 >= SEEDS;
     let all = seen.into_iter().reduce(world::Seen::with).unwrap_or_default();
     println!("{all:?}");
-    if std::env::var_os("QUEUE_SEED").is_none() {
+    if has_all_seeds {
         all.assert_everything_happened();
     }
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs many seeds")]
 fn every_mutation_is_caught() {
     QUEUE.assert_all_caught(SEEDS_OF_MUTATION, Mutation::ALL, run);
 }

@@ -1,7 +1,6 @@
 //! The queue on real files, with its thread.
 
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,33 +26,25 @@ const HEAD: &str = "POST /api/v1/write HTTP/1.1\r\nUser-Agent: Prometheus/3.5.0\
     Content-Length: 40000\r\n\r\n";
 
 /// The directory is removed with the test.
-struct Place(PathBuf);
+struct Place(tempfile::TempDir);
 
 impl Place {
-    fn new(name: &str) -> Place {
-        let path = std::env::temp_dir().join(format!("highlander-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        Place(path)
+    fn new() -> Place {
+        Place(tempfile::tempdir().expect("a new folder"))
     }
 
     fn start(&self, sync: Sync) -> RunningQueue {
         let setting = StoreSettings { sync, ..StoreSettings::default() };
-        RunningQueue::start(&self.0, setting, Salt(7), Arc::new(|| {})).expect("it is ours")
+        RunningQueue::start(self.0.path(), setting, Salt(7), Arc::new(|| {})).expect("it is ours")
     }
 
     fn bytes(&self) -> u64 {
         use std::os::unix::fs::MetadataExt as _;
-        let entries = std::fs::read_dir(&self.0).expect("it is there");
+        let entries = std::fs::read_dir(self.0.path()).expect("it is there");
         let blocks = |entry: std::io::Result<std::fs::DirEntry>| {
             entry.and_then(|it| it.metadata()).map_or(0, |about| about.blocks() * 512)
         };
         entries.map(blocks).sum()
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
@@ -116,7 +107,7 @@ fn await_emptied(running: &RunningQueue) {
 #[test]
 fn stored_requests_come_out_after_a_restart_and_are_not_stored_twice() {
     for sync in [Sync::Always, StoreSettings::default().sync, Sync::Never] {
-        let place = Place::new("restart");
+        let place = Place::new();
         let running = place.start(sync);
         fill(&running, 300, 2_000);
         let (waiting, heard) = OutcomeSender::new(Box::new(|| {}));
@@ -138,7 +129,7 @@ fn stored_requests_come_out_after_a_restart_and_are_not_stored_twice() {
 
 #[test]
 fn a_request_reported_as_stored_is_counted_as_waiting() {
-    let place = Place::new("depth");
+    let place = Place::new();
     let running = place.start(Sync::Never);
     let queue = running.queue.clone();
     let (see, seen) = crossbeam::channel::unbounded();
@@ -183,7 +174,7 @@ fn store_as_a_core(running: &RunningQueue, source: u64, numbers: Range<u64>) -> 
 /// Stores `each` requests from each of three cores, takes them out in order, and returns how many
 /// were stored at once.
 fn store_as_three_cores(each: u64) -> usize {
-    let place = Place::new("at-once");
+    let place = Place::new();
     let running = place.start(Sync::Every(Millis(20)));
     let at_once: usize = std::thread::scope(|scope| {
         let running = &running;
@@ -222,7 +213,7 @@ fn cores_store_at_once_beside_each_other_and_the_thread_in_order() {
 
 #[test]
 fn a_request_that_must_be_synced_first_is_not_stored_at_once() {
-    let place = Place::new("always");
+    let place = Place::new();
     let running = place.start(Sync::Always);
     fill(&running, 3, 100);
     assert!(running.queue.append_now(&append(9, 100), || false).is_none());
@@ -231,19 +222,18 @@ fn a_request_that_must_be_synced_first_is_not_stored_at_once() {
 
 /// The first result of a scene in which cores write. `None`: one has waited for its turn on the processor,
 /// which looks like a slow disk, so all was left to the queue's thread.
-fn on_a_quick_disk<T>(name: &str, scene: impl Fn(&str) -> Option<T>) -> T {
-    let mut tries = (0..50).map(|number| scene(&format!("{name}-{number}")));
-    tries.find_map(|result| result).expect("one of the tries is quick")
+fn on_a_quick_disk<T>(scene: impl Fn() -> Option<T>) -> T {
+    (0..50).find_map(|_| scene()).expect("one of the tries is quick")
 }
 
 /// Stores two requests at once, the first of which its core sees to. Returns how often the sender is
 /// woken for each.
-fn wakes_of_two_stored_at_once(name: &str) -> Option<[usize; 2]> {
-    let place = Place::new(name);
+fn wakes_of_two_stored_at_once() -> Option<[usize; 2]> {
+    let place = Place::new();
     let (woken, rung) = crossbeam::channel::unbounded();
     let setting = StoreSettings { sync: Sync::Every(Millis(30)), ..StoreSettings::default() };
     let wake = Arc::new(move || woken.send(()).expect("the test waits for it"));
-    let running = RunningQueue::start(&place.0, setting, Salt(7), wake).expect("it is ours");
+    let running = RunningQueue::start(place.0.path(), setting, Salt(7), wake).expect("it is ours");
     fill(&running, 1, 100);
     drain(&running, 0, 1);
     std::thread::sleep(Duration::from_millis(100));
@@ -264,14 +254,14 @@ fn wakes_of_two_stored_at_once(name: &str) -> Option<[usize; 2]> {
 
 #[test]
 fn a_request_stored_at_once_wakes_the_sender_unless_the_core_does() {
-    assert_eq!(on_a_quick_disk("in-time", wakes_of_two_stored_at_once), [0, 1]);
+    assert_eq!(on_a_quick_disk(wakes_of_two_stored_at_once), [0, 1]);
 }
 
 /// Stores three requests, with a sync before the last. Returns which of them wake the thread for one.
-fn asks_for_syncs(name: &str) -> Option<[bool; 3]> {
-    let place = Place::new(name);
+fn asks_for_syncs() -> Option<[bool; 3]> {
+    let place = Place::new();
     let setting = StoreSettings { sync: Sync::Every(Millis(0)), ..StoreSettings::default() };
-    let files = LockedDir::open(&place.0).expect("it is ours");
+    let files = LockedDir::open(place.0.path()).expect("it is ours");
     let store = DiskQueue::open(files, setting, Salt(7)).expect("it is empty");
     let (mut engine, _given) = QueueEngine::new(store, setting);
     let inbox = Inbox::new(9);
@@ -292,21 +282,21 @@ fn asks_for_syncs(name: &str) -> Option<[bool; 3]> {
 
 #[test]
 fn the_thread_is_asked_only_once_for_a_sync() {
-    assert_eq!(on_a_quick_disk("told-once", asks_for_syncs), [true, false, true]);
+    assert_eq!(on_a_quick_disk(asks_for_syncs), [true, false, true]);
 }
 
 #[test]
 fn on_a_slow_disk_no_core_writes() {
-    on_a_quick_disk("slow", slows_down);
+    on_a_quick_disk(slows_down);
 }
 
 /// The disk is quick for one request, and slow for the next.
-fn slows_down(name: &str) -> Option<()> {
-    let place = Place::new(name);
+fn slows_down() -> Option<()> {
+    let place = Place::new();
     let (woken, rung) = crossbeam::channel::unbounded();
     let wake = Arc::new(move || woken.send(()).expect("the test waits for it"));
-    let running =
-        RunningQueue::start(&place.0, StoreSettings::default(), Salt(7), wake).expect("it is ours");
+    let running = RunningQueue::start(place.0.path(), StoreSettings::default(), Salt(7), wake)
+        .expect("it is ours");
     let queue = &running.queue;
     fill(&running, 2, 100);
     let next =
@@ -347,7 +337,7 @@ fn offer(running: &RunningQueue, bytes: &[usize]) -> Vec<AppendOutcome> {
 
 #[test]
 fn dropping_old_records_while_nothing_is_sent_leaves_no_hole() {
-    let place = Place::new("hole");
+    let place = Place::new();
     let setting = StoreSettings {
         on_full: OnFull::DropOldest,
         bytes_max: 80_000,
@@ -355,7 +345,7 @@ fn dropping_old_records_while_nothing_is_sent_leaves_no_hole() {
         ..StoreSettings::default()
     };
     let running =
-        RunningQueue::start(&place.0, setting, Salt(7), Arc::new(|| {})).expect("it is ours");
+        RunningQueue::start(place.0.path(), setting, Salt(7), Arc::new(|| {})).expect("it is ours");
     let outcomes = offer(&running, &[2_000; 400]);
     assert!(
         outcomes.iter().all(|it| matches!(it, AppendOutcome::Stored(_))),
@@ -377,10 +367,10 @@ fn dropping_old_records_while_nothing_is_sent_leaves_no_hole() {
 #[test]
 fn a_request_too_large_for_the_queue_drops_no_others() {
     for on_full in [OnFull::DropOldest, OnFull::Refuse] {
-        let place = Place::new("long");
+        let place = Place::new();
         let setting = StoreSettings { on_full, bytes_max: 80_000, ..StoreSettings::default() };
-        let running =
-            RunningQueue::start(&place.0, setting, Salt(7), Arc::new(|| {})).expect("it is ours");
+        let running = RunningQueue::start(place.0.path(), setting, Salt(7), Arc::new(|| {}))
+            .expect("it is ours");
         let outcomes = offer(&running, &[5_000, 5_000, 90_000, 5_000]);
         let long = AppendOutcome::Refused(AppendError::TooLong);
         assert_eq!(outcomes.iter().filter(|it| **it == long).count(), 1, "{outcomes:?}");
@@ -395,10 +385,10 @@ fn a_request_too_large_for_the_queue_drops_no_others() {
 
 #[test]
 fn a_directory_in_use_or_of_another_version_is_refused() {
-    let place = Place::new("refused");
+    let place = Place::new();
     let running = place.start(Sync::Always);
     let setting = StoreSettings::default();
-    let again = RunningQueue::start(&place.0, setting, Salt(8), Arc::new(|| {}));
+    let again = RunningQueue::start(place.0.path(), setting, Salt(8), Arc::new(|| {}));
     assert!(again.is_err_and(|error| error.to_string().contains("unavailable")));
     running.stop();
 
@@ -406,9 +396,9 @@ fn a_directory_in_use_or_of_another_version_is_refused() {
     head[8] = 3;
     let check = Salt(0).checksum(0, &head[..32]).to_le_bytes();
     head[32..].copy_from_slice(&check);
-    let path = place.0.join(segment_name(Sequence(1)));
+    let path = place.0.path().join(segment_name(Sequence(1)));
     std::fs::write(&path, head).expect("it is ours");
-    let again = RunningQueue::start(&place.0, setting, Salt(8), Arc::new(|| {}));
+    let again = RunningQueue::start(place.0.path(), setting, Salt(8), Arc::new(|| {}));
     assert!(again.is_err_and(|error| error.to_string() == "is of version 3, not 2"));
     assert_eq!(std::fs::read(path).expect("it is there"), head, "it was not touched");
 }
@@ -425,7 +415,7 @@ fn a_backlog_takes_little_more_than_its_bodies_and_starts_at_once() {
     };
     let body_bytes: usize = 40_000;
     let count = mb * 1_000_000 / body_bytes as u64;
-    let place = Place::new("backlog");
+    let place = Place::new();
     let running = place.start(sync);
     let filled = fill(&running, count, body_bytes);
     running.stop();
