@@ -2,7 +2,6 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -20,7 +19,7 @@ use crate::support::*;
 /// The authority signs certificates, and its own lies in a file.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
-    dir: PathBuf,
+    dir: Folder,
 }
 
 pub struct Signed {
@@ -41,23 +40,20 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, format!("authority {number}"));
         let key = KeyPair::generate().expect("a key");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("a certificate");
-        let dir = std::env::temp_dir();
-        let dir = dir.join(format!("highlander-tls-{}-{number}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a new folder");
-        let authority = Authority { issuer, dir };
+        let authority = Authority { issuer, dir: Folder::new() };
         authority.file("ca.pem", &authority.issuer.pem());
         authority
     }
 
     /// Writes a file and returns its path.
     pub fn file(&self, name: &str, text: &str) -> Option<String> {
-        let path = self.dir.join(name);
+        let path = self.dir.path().join(name);
         std::fs::write(&path, text).expect("a new file");
         Some(path.to_str().expect("a path of ASCII").to_owned())
     }
 
     pub fn ca_file(&self) -> Option<String> {
-        Some(self.dir.join("ca.pem").to_str().expect("a path of ASCII").to_owned())
+        Some(self.dir.path().join("ca.pem").to_str().expect("a path of ASCII").to_owned())
     }
 
     /// Signs a certificate for `name`, a DNS name or an address.
@@ -109,12 +105,6 @@ impl Authority {
             .expect("both versions")
             .with_client_cert_verifier(clients.build().expect("there is a root"));
         finish(config.with_single_cert(signed.chain.clone(), signed.key()))
-    }
-}
-
-impl Drop for Authority {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use crate::authority::Authority;
+
 fn folder(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/config").join(name)
 }
@@ -25,6 +27,9 @@ fn names(folder: &Path) -> Vec<String> {
 
 fn run(folder: &Path, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_highlander"));
+    // An `https://` endpoint needs a trusted certificate, and this system may have none.
+    let authority = Authority::new();
+    command.env("SSL_CERT_FILE", authority.ca_file().expect("it has a file"));
     command.current_dir(folder).args(args).output().expect("it was built")
 }
 
@@ -70,8 +75,8 @@ fn a_stanza_moves_as_it_is_with_a_line_for_the_senders_keys_and_one_for_a_variab
     let folder = crate::support::Folder::new();
     let stanza = "remote_write:\n- url: http://a/w\n  bearer_token: geheim-${TOKEN}\n  send_exemplars: false\n  \
                   queue_config: {max_shards: 9}\n  metadata_config: {send: false}\n  headers: {A: '$5 {b}'}\n";
-    fs::write(folder.0.join("h.yml"), stanza).expect("a new file");
-    let output = run(&folder.0, &["check", "h.yml"]);
+    fs::write(folder.path().join("h.yml"), stanza).expect("a new file");
+    let output = run(folder.path(), &["check", "h.yml"]);
     let warned = stderr(&output);
     let lines: Vec<&str> = warned.lines().collect();
     assert!(output.status.success() && lines.len() == 2 && !warned.contains("geheim"), "{warned}");
@@ -88,6 +93,7 @@ fn a_stanza_moves_as_it_is_with_a_line_for_the_senders_keys_and_one_for_a_variab
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn cut_or_changed_anywhere_a_file_is_read_or_refused_in_single_lines() {
     let mut count = 0;
     let mut parse = |bytes: &[u8]| {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::support::{Client, until};
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs setpriv")]
 fn the_served_demo_shows_on_its_page_what_its_commands_break() {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", env!("CARGO_BIN_EXE_highlander"), "demo", "--serve"]);
@@ -39,6 +40,7 @@ fn the_served_demo_shows_on_its_page_what_its_commands_break() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn the_demo_shows_a_failover_without_a_sample_lost_or_doubled() {
     let output = Command::new(env!("CARGO_BIN_EXE_highlander")).arg("demo").output();
     let output = output.expect("the binary was built");

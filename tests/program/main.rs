@@ -1,5 +1,8 @@
 //! The program as its users meet it: over sockets, as a process, from its package, with its page in
 //! a browser. Endpoints, sources and clients are threads of the tests.
+//!
+//! Without the feature `all-tests` they run on epoll alone, and those that need other programs, root or
+//! much time are listed as ignored.
 
 #[path = "../support/append.rs"]
 mod append;

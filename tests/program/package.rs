@@ -3,7 +3,7 @@
 //! This happens on an overlay of the machine's own system, in a mount namespace, with the written
 //! files in memory, and with networks and processes apart. So a Highlander that is installed here
 //! stays as it is, no port is taken, and a failed test leaves nothing behind. The test needs root,
-//! as the tests of networks do; `tests/run` installs the other programs.
+//! as the tests of networks do; `tests/install` brings the other programs.
 
 use std::env;
 use std::fs;
@@ -27,35 +27,23 @@ const UNIT: &str = "/usr/lib/systemd/system/highlander.service";
 const HINT: &str = "name your storage in /etc/highlander/highlander.yml";
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs root and dpkg")]
 fn a_package_is_installed_run_upgraded_and_purged_without_a_trace() {
     if let Some(folder) = env::var_os(WITHIN) {
         return within(&System::make(Path::new(&folder)));
     }
-    // Another run of this test may use the folder meanwhile.
-    let name = format!("package-{}", std::process::id());
-    let folder = Folder(Path::new(env!("CARGO_TARGET_TMPDIR")).join(name));
-    let _ = fs::remove_dir_all(&folder.0);
-    fs::create_dir_all(&folder.0).expect("a new folder");
-    build(&folder.0);
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a new folder");
+    build(folder.path());
     // The process holds the namespaces, so that they end with it.
     let ran = Command::new("unshare")
         .args(["--mount", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", "--"])
         .arg(env::current_exe().expect("it runs"))
         .args(["--exact", "--nocapture"])
         .arg("package::a_package_is_installed_run_upgraded_and_purged_without_a_trace")
-        .env(WITHIN, &folder.0)
+        .env(WITHIN, folder.path())
         .output();
     let printed = done("the test within its namespaces", ran.expect("unshare is there"));
     assert!(printed.contains("1 passed"), "{printed}");
-}
-
-/// The folder is removed with the test, even if it fails.
-struct Folder(PathBuf);
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
 }
 
 /// Builds a package of the program, and a second one with another version and another default

@@ -4,11 +4,12 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use crate::support::unused_address;
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::support::{Folder, make_fifo, temp_file, unused_address};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -66,10 +67,8 @@ impl Program {
         self.child.id()
     }
 
-    pub fn signal(&self, name: &str) {
-        let id = self.child.id().to_string();
-        let sent = Command::new("kill").args(["-s", name, &id]).status();
-        assert!(sent.expect("kill is there").success());
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("it is our child");
     }
 
     pub fn exit_code(&mut self) -> Option<i32> {
@@ -148,77 +147,53 @@ fn every_bad_value_is_named_at_once_and_nothing_is_bound() {
     assert_eq!(run(&["--nonsense"]).status.code(), Some(2));
 }
 
-/// The file is removed with the test.
-struct File(std::path::PathBuf);
-
-impl File {
-    fn new(text: &str) -> File {
-        static NUMBER: AtomicUsize = AtomicUsize::new(0);
-        // Tests run side by side, and one of them makes its file a FIFO.
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let name = format!("highlander-process-{}-{number}.yml", std::process::id());
-        let file = File(std::env::temp_dir().join(name));
-        file.write(text);
-        file
-    }
-
-    fn write(&self, text: &str) {
-        std::fs::write(&self.0, text).expect("the file is ours");
-    }
-}
-
-impl Drop for File {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.0);
-    }
-}
-
 #[test]
 fn sighup_has_the_configuration_read_again_and_ends_nothing() {
-    let (storage, file) = (storage(), File::new("max_body: 2B\n"));
-    let path = file.0.display().to_string();
+    let (storage, file) = (storage(), temp_file("max_body: 2B\n"));
+    let path = file.display().to_string();
     let (mut program, address) =
         Program::start(&format!("http://{storage}"), &["--config", &path, "--health-tick", "2s"]);
     let mut stream = TcpStream::connect(address).expect("it listens");
     assert!(push(&mut stream, "").starts_with("HTTP/1.1 413"));
     // Flags win over the file, as at the start.
-    file.write("max_body: 3B\nhealth_tick: 7s\n");
-    program.signal("HUP");
+    std::fs::write(&file, "max_body: 3B\nhealth_tick: 7s\n").expect("the file is ours");
+    program.signal(Signal::HUP);
     let line = program.line_with("read again");
     assert!(line.ends_with("configuration read again for SIGHUP: --max-body changed"), "{line}");
     let mut stream = TcpStream::connect(address).expect("it listens");
     assert!(push(&mut stream, "").starts_with("HTTP/1.1 204"));
-    file.write("max_body: 4B\ncores: many\ndriver: none\n");
-    program.signal("HUP");
+    std::fs::write(&file, "max_body: 4B\ncores: many\ndriver: none\n").expect("the file is ours");
+    program.signal(Signal::HUP);
     program.line_with("the configuration read again for SIGHUP is refused:");
     for (line, key) in [(2, "cores"), (3, "driver")] {
         assert!(program.line().contains(&format!("{path}:{line}: {key}: ")));
     }
-    file.write("max_body: 4B\nlog_format: json\nlog_level: error\n");
-    program.signal("HUP");
+    std::fs::write(&file, "max_body: 4B\nlog_format: json\nlog_level: error\n")
+        .expect("the file is ours");
+    program.signal(Signal::HUP);
     program.line_with("--log-format can't change while it runs: restart");
     // The connection is older than all those reloads.
     assert!(push(&mut stream, "").starts_with("HTTP/1.1 204"));
-    program.signal("TERM");
+    program.signal(Signal::TERM);
     assert_eq!(program.exit_code(), Some(0));
 }
 
 #[test]
 fn a_file_that_does_not_come_holds_up_neither_requests_nor_the_end() {
-    let (storage, file) = (storage(), File::new("max_body: 2B\n"));
-    let path = file.0.display().to_string();
+    let (storage, file) = (storage(), temp_file("max_body: 2B\n"));
+    let path = file.display().to_string();
     let flags = ["--config", &path, "--shutdown-timeout", "1s"];
     let (mut program, address) = Program::start(&format!("http://{storage}"), &flags);
     // An open for reading waits for a writer, as nothing writes to this FIFO.
-    std::fs::remove_file(&file.0).expect("it is there");
-    assert!(Command::new("mkfifo").arg(&file.0).status().expect("it is there").success());
+    std::fs::remove_file(&file).expect("it is there");
+    make_fifo(&file);
     for _ in 0..3 {
-        program.signal("HUP");
+        program.signal(Signal::HUP);
         std::thread::sleep(Duration::from_millis(100));
     }
     let mut stream = TcpStream::connect(address).expect("it listens");
     assert!(push(&mut stream, "").starts_with("HTTP/1.1 413"));
-    program.signal("TERM");
+    program.signal(Signal::TERM);
     assert_eq!(program.exit_code(), Some(0));
 }
 
@@ -333,8 +308,7 @@ fn a_password_on_the_command_line_is_warned_of_and_never_logged() {
 fn an_endpoint_without_a_trusted_certificate_is_logged_once() {
     let made = || rcgen::generate_simple_self_signed(vec!["127.0.0.1".into()]).expect("an address");
     let (shown, trusted) = (made(), made());
-    let ca_file = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("ca.pem");
-    std::fs::write(&ca_file, trusted.cert.pem()).expect("a new file");
+    let ca_file = temp_file(&trusted.cert.pem());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let key = shown.signing_key.serialize_der();
     let config = rustls::ServerConfig::builder_with_provider(provider)
@@ -358,7 +332,7 @@ fn an_endpoint_without_a_trusted_certificate_is_logged_once() {
     for _ in 0..3 {
         assert!(push(&mut stream, "").starts_with("HTTP/1.1 502"));
     }
-    program.signal("TERM");
+    program.signal(Signal::TERM);
     assert_eq!(program.exit_code(), Some(0));
     let lines: Vec<String> = program.lines.iter().collect();
     let fault_lines = lines.iter().filter(|line| line.contains("endpoint"));
@@ -370,12 +344,12 @@ fn an_endpoint_without_a_trusted_certificate_is_logged_once() {
 
 #[test]
 fn a_signal_ends_it_with_0_and_a_second_one_at_once() {
-    for name in ["TERM", "INT"] {
+    for signal in [Signal::TERM, Signal::INT] {
         let (mut program, address) = Program::start(&format!("http://{}", storage()), &[]);
         let mut stream = TcpStream::connect(address).expect("it listens");
         assert!(push(&mut stream, "").starts_with("HTTP/1.1 204"));
-        program.signal(name);
-        assert_eq!(program.exit_code(), Some(0), "{name}");
+        program.signal(signal);
+        assert_eq!(program.exit_code(), Some(0), "{signal:?}");
     }
 
     // An endpoint that never answers makes the first signal wait.
@@ -385,17 +359,18 @@ fn a_signal_ends_it_with_0_and_a_second_one_at_once() {
     let mut stream = TcpStream::connect(address).expect("it listens");
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").expect("it reads");
     program.line_with("new source");
-    program.signal("TERM");
+    program.signal(Signal::TERM);
     let start = Instant::now();
     while TcpStream::connect(address).is_ok() {
         assert!(start.elapsed() < PATIENCE, "it still listens");
     }
     assert!(program.child.try_wait().expect("it is our child").is_none(), "it waits");
-    program.signal("TERM");
+    program.signal(Signal::TERM);
     assert_eq!(program.exit_code(), Some(130));
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs strace")]
 fn a_core_that_hangs_is_logged_and_so_is_its_recovery() {
     let mut strace = Command::new("strace");
     // With -D the program itself is our child. Only its core waits in epoll.
@@ -419,8 +394,8 @@ fn a_core_that_hangs_is_logged_and_so_is_its_recovery() {
 
 #[test]
 fn a_state_file_that_cannot_be_written_is_logged_once_and_when_it_can_again() {
-    let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let state = dir.join(format!("state-{}", std::process::id()));
+    let folder = Folder::new();
+    let state = folder.path().join("state");
     // The state is written to this path first, and a directory stands there.
     let beside = state.with_extension("new");
     std::fs::create_dir(&beside).expect("a new folder");
@@ -437,8 +412,6 @@ fn a_state_file_that_cannot_be_written_is_logged_once_and_when_it_can_again() {
     let line = lines.find(|it| !it.ends_with("the disk takes its time")).expect("lines go on");
     assert!(line.ends_with("who is promoted is written down again"), "{line}");
     assert!(std::fs::read_to_string(&state).expect("it is written").contains("127.0.0.1"));
-    drop(program);
-    std::fs::remove_file(&state).expect("it is there");
 }
 
 #[test]
@@ -453,7 +426,7 @@ fn a_pause_of_our_own_is_not_a_silence_of_the_sources() {
     push(&mut second, "?highlander_source=second");
     program.line_with("new source");
     for _ in 0..3 {
-        program.signal("STOP");
+        program.signal(Signal::STOP);
         std::thread::sleep(Duration::from_millis(1500));
         // The source sends this meanwhile, and it is read after the pause; the second source's
         // request comes first.
@@ -462,7 +435,7 @@ fn a_pause_of_our_own_is_not_a_silence_of_the_sources() {
         };
         second.write_all(&request("second")).expect("the kernel takes it");
         first.write_all(&request("first")).expect("the kernel takes it");
-        program.signal("CONT");
+        program.signal(Signal::CONT);
         for stream in [&mut first, &mut second] {
             let mut answer = [0; 1000];
             assert!(stream.read(&mut answer).expect("it answers") > 0);

@@ -28,7 +28,8 @@ fn releases(file: &str) -> Vec<PathBuf> {
 fn unpack(archive: &Path) -> Folder {
     let folder = Folder::new();
 
-    let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(&folder.0).status();
+    let unpacked =
+        Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(folder.path()).status();
     assert!(unpacked.expect("each Debian has tar").success());
     folder
 }
@@ -39,6 +40,7 @@ fn sha256(bytes: &[u8]) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs tar")]
 fn a_queue_of_each_release_is_sent_whole_and_in_order() {
     for release in releases("stored.tar.gz") {
         let (folder, endpoint) = (unpack(&release.join("stored.tar.gz")), Endpoint::storage());
@@ -47,9 +49,9 @@ fn a_queue_of_each_release_is_sent_whole_and_in_order() {
              queue: {{dir: queue}}\n",
             endpoint.address
         );
-        let path = folder.0.join("highlander.yml");
+        let path = folder.path().join("highlander.yml");
         fs::write(&path, config).expect("it is ours");
-        let sums = fs::read_to_string(folder.0.join("sha256")).expect("it was unpacked");
+        let sums = fs::read_to_string(folder.path().join("sha256")).expect("it was unpacked");
         let sums: Vec<&str> = sums.lines().collect();
         assert!(sums.len() >= 300, "{release:?}");
         let proxy = Proxy::with("auto", endpoint.address, |cli| {
@@ -66,11 +68,12 @@ fn a_queue_of_each_release_is_sent_whole_and_in_order() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs tar")]
 fn after_a_state_file_of_each_release_the_promoted_source_comes_first() {
     for release in releases("stored.tar.gz") {
         let (folder, endpoint) = (unpack(&release.join("stored.tar.gz")), Endpoint::storage());
         let proxy = Proxy::with("auto", endpoint.address, |cli| {
-            cli.state = Some(folder.0.join("promoted").display().to_string());
+            cli.state = Some(folder.path().join("promoted").display().to_string());
         });
         let from = |source: &str| {
             let request = remote_write(source, 50, "prometheus.WriteRequest", b"");
@@ -102,10 +105,11 @@ fn datagrams_of_each_release_are_understood_and_written_alike() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs tar")]
 fn held_requests_of_each_release_are_sent_from_where_the_promoted_source_has_ended() {
     for release in releases("hold.tar.gz") {
         let (folder, endpoint) = (unpack(&release.join("hold.tar.gz")), Endpoint::storage());
-        let due = fs::read_to_string(folder.0.join("due")).expect("it was unpacked");
+        let due = fs::read_to_string(folder.path().join("due")).expect("it was unpacked");
         let due: Vec<(i64, f64)> =
             due.lines().map(|it| (it.parse().expect("a time"), 2.0)).collect();
         let _proxy = Proxy::with("auto", endpoint.address, holding(&folder));
@@ -115,10 +119,11 @@ fn held_requests_of_each_release_are_sent_from_where_the_promoted_source_has_end
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs tar")]
 fn hours_of_a_standbys_backlog_of_each_release_are_sent_whole_and_in_order() {
     for release in releases("backlog.tar.gz") {
         let (folder, endpoint) = (unpack(&release.join("backlog.tar.gz")), Endpoint::storage());
-        let due = fs::read_to_string(folder.0.join("due")).expect("it was unpacked");
+        let due = fs::read_to_string(folder.path().join("due")).expect("it was unpacked");
         let due: Vec<(i64, f64)> =
             due.lines().map(|it| (it.parse().expect("a time"), 2.0)).collect();
         assert!(due[due.len() - 1].0 - due[0].0 > 2 * 3_600_000, "{release:?}");

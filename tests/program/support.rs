@@ -2,8 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::ops::Deref;
+use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -16,15 +17,20 @@ use highlander::server::{self, RunningServer};
 use highlander::wire::remote_write::encoding::Decoder;
 use highlander::wire::remote_write::points::Counts;
 use highlander::wire::remote_write::protocol::Protocol;
+use rustix::fs::{CWD, Mode, mkfifoat};
 
 use crate::program::{LOCAL, free_port};
 
 /// Longer than any deliberate wait of a test; shorter than a person waits for a test.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Runs a test on both drivers. A kernel without io_uring fails it, loudly.
-pub fn on_both_drivers(test: impl Fn(&str)) {
-    for driver in ["uring", "epoll"] {
+/// The drivers under test. Containers often forbid io_uring, so only `all-tests` asks for it. A kernel
+/// without it then fails the tests.
+pub const DRIVERS: &[&str] =
+    if cfg!(feature = "all-tests") { &["uring", "epoll"] } else { &["epoll"] };
+
+pub fn on_each_driver(test: impl Fn(&str)) {
+    for driver in DRIVERS {
         eprintln!("driver: {driver}");
         test(driver);
     }
@@ -37,29 +43,33 @@ pub fn unused_address() -> SocketAddr {
 }
 
 /// The folder is empty at first and removed with the test.
-pub struct Folder(pub PathBuf);
+pub struct Folder(tempfile::TempDir);
 
 impl Folder {
     pub fn new() -> Folder {
-        static NUMBER: AtomicUsize = AtomicUsize::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let name = format!("highlander-proxy-{}-{number}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        let _ = std::fs::remove_dir_all(&path);
-        std::fs::create_dir(&path).expect("a new folder");
-        Folder(path)
+        Folder(tempfile::tempdir().expect("a new folder"))
+    }
+
+    pub fn path(&self) -> &Path {
+        self.0.path()
     }
 }
 
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
+/// Returns a file with this text, which is removed with the test.
+pub fn temp_file(text: &str) -> tempfile::TempPath {
+    let path = tempfile::NamedTempFile::new().expect("a new file").into_temp_path();
+    std::fs::write(&path, text).expect("the file is ours");
+    path
+}
+
+/// Makes a FIFO. Opening it hangs until its other end is opened, as a file on a dead disk does.
+pub fn make_fifo(path: &Path) {
+    mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR).expect("a new file");
 }
 
 /// A proxy on a free port, before `endpoint`.
 pub struct Proxy {
-    pub running: RunningServer,
+    pub running: Running,
     pub address: SocketAddr,
 }
 
@@ -88,9 +98,11 @@ impl Proxy {
     }
 
     pub fn run(config: Config) -> Proxy {
-        let running = server::start(config).expect("the driver is there and the port is free");
-        let address = running.addresses()[0];
-        Proxy { running, address }
+        Proxy::of(server::start(config).expect("the driver is there and the port is free"))
+    }
+
+    pub fn of(server: RunningServer) -> Proxy {
+        Proxy { address: server.addresses()[0], running: Running(Some(server)) }
     }
 
     pub fn connect(&self) -> Client {
@@ -116,6 +128,33 @@ impl Proxy {
     pub fn connections(&self) -> Vec<u64> {
         let cores = self.running.admin_state.cores.iter();
         cores.map(|core| core.load.connections.load(Ordering::Relaxed)).collect()
+    }
+}
+
+/// A server that ends with its test. Left running, hundreds of them would take the processors from
+/// the later tests.
+pub struct Running(Option<RunningServer>);
+
+impl Running {
+    pub fn stop(mut self) {
+        self.0.take().into_iter().for_each(RunningServer::stop);
+    }
+}
+
+impl Deref for Running {
+    type Target = RunningServer;
+
+    fn deref(&self) -> &RunningServer {
+        self.0.as_ref().expect("only its end takes the server")
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // A stop may wait for an endpoint that hangs, and the test need not.
+        if let Some(server) = self.0.take() {
+            std::thread::spawn(|| server.stop());
+        }
     }
 }
 
@@ -250,7 +289,7 @@ impl<S: Read + Write> Client<S> {
 }
 
 pub fn find(bytes: &[u8], what: &[u8]) -> Option<usize> {
-    bytes.windows(what.len()).position(|window| window == what)
+    memchr::memmem::find(bytes, what)
 }
 
 /// A request of a source with `weight`. It does not claim to be remote write, so its body may be
@@ -397,11 +436,25 @@ pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     while !is_so() {
         assert!(start.elapsed() < PATIENCE, "never: {what}");
         // A loop without a pause would take a whole core from the other tests.
-        std::thread::sleep(Duration::from_millis(1));
+        std::thread::sleep(Duration::from_millis(1).max(start.elapsed() / 100));
     }
 }
 
 /// A body that differs at each place, so that a shifted copy is noticed.
 pub fn body(bytes: usize) -> Vec<u8> {
-    (0..bytes as u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8).collect()
+    // The bytes repeat after this many, and an unoptimised build copies faster than it computes.
+    const PERIOD: usize = 1 << 21;
+    let first =
+        (0..bytes.min(PERIOD) as u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8);
+    let mut body = Vec::from_iter(first).repeat(bytes.div_ceil(PERIOD));
+    body.truncate(bytes);
+    body
+}
+
+#[test]
+fn a_free_port_is_reserved_for_its_test() {
+    let port = free_port();
+    // The kernel keeps the reservation, so another process gets the same answer.
+    assert!(!crate::program::reserve(port));
+    assert!(TcpListener::bind((LOCAL, port)).is_ok());
 }

@@ -86,7 +86,7 @@ fn verify(storage: &Endpoint, replica: &Endpoint, more: &[&str]) -> (Option<i32>
 #[test]
 fn it_asks_for_less_at_a_servers_limit_and_only_the_storage_gets_tenant_and_password() {
     let (storage, replica, folder) = (server(BEGIN + 1495), server(0), Folder::new());
-    let password = folder.0.join("password");
+    let password = folder.path().join("password");
     std::fs::write(&password, "geheim\n").expect("a new file");
     let login = [
         "--tenant",

@@ -14,24 +14,21 @@ use std::time::{Duration, Instant};
 use highlander::cluster::group_status::GroupKey;
 use highlander::election::source::GroupName;
 
-use crate::pair::{FIRST_PUSH_MAX, HEAVY, LIGHT, SETTLED};
+use crate::http;
+use crate::pair::{HEAVY, LIGHT, SETTLED_SCRAPES};
 use crate::program::{LOCAL, free_port, fresh_dir};
-use crate::prometheus::{Batches, Prometheus, Setup};
+use crate::prometheus::{Batches, Prometheus, SCRAPE_SECONDS, Setup};
 use crate::proxy::{Place, Proxy};
 use crate::signals::Signals;
-use crate::stage::{arrived, note};
+use crate::stage::{SERIES, note};
 use crate::storage::{Kind, Storage};
 use crate::tap::Tap;
 use crate::target::{Target, now_ms};
 use crate::verdict::{ADDED, Expected, Replicas, Verdict};
+use crate::wait::{WAIT_MAX, arrived, await_that};
 
 /// The longest time without a leader after its death, which is noticed within two seconds.
 pub const LEADERLESS_MAX: Duration = Duration::from_secs(5);
-/// The longest time until a sender tries again, and has then caught up.
-pub const CAUGHT_UP: Duration = Duration::from_secs(10);
-
-/// Eight clusters run at once. With more series, two slow cores have no time left for a backlog.
-const SERIES: usize = 1000;
 
 const ELECTED: &str = "isLeader changed to ";
 
@@ -67,8 +64,8 @@ struct Source {
 pub struct Cluster {
     name: &'static str,
     dir: PathBuf,
-    target: Target,
-    storage: Storage,
+    pub target: Target,
+    pub storage: Storage,
     pub nodes: Vec<Node>,
     pub signals: Signals,
     sources: Vec<Source>,
@@ -144,9 +141,9 @@ impl Cluster {
     /// Starts two replicas, the heavier of which is promoted. Each has four shards and writes to
     /// all of its addresses. Both run for a while.
     pub fn start_sources(&mut self, writes: [&[SocketAddr]; 2]) {
-        self.start_sources_every(1, writes);
-        thread::sleep(SETTLED);
-        assert!(self.source(LIGHT).has_sent(), "the standby has sent nothing: it proves nothing");
+        self.start_sources_every(SCRAPE_SECONDS, writes);
+        await_that("the standby has sent", || self.source(LIGHT).has_sent());
+        self.target.await_scrapes(LIGHT, SETTLED_SCRAPES);
     }
 
     /// Starts the replicas with this scrape interval, and returns when both have begun.
@@ -162,7 +159,7 @@ impl Cluster {
         let heavy = setup(HEAVY, "highlander_weight=50&highlander_source=heavy");
         let mut light = setup(LIGHT, "highlander_source=light");
         let running = Prometheus::start(&self.dir, &heavy, &self.target, writes[0]);
-        self.await_promotions(1, FIRST_PUSH_MAX + self.scrape(&heavy));
+        self.await_promotions(1, WAIT_MAX);
         self.promoted_ms = now_ms();
         self.sources.push(Source { setup: heavy, running: Some(running) });
         let running =
@@ -199,7 +196,7 @@ impl Cluster {
         let deadline = Instant::now() + wait_max;
         while self.promotions() < count {
             assert!(Instant::now() < deadline, "{} of {count} promotions", self.promotions());
-            thread::sleep(Duration::from_millis(10));
+            thread::sleep(Duration::from_millis(100));
         }
     }
 
@@ -211,15 +208,26 @@ impl Cluster {
 
     /// Waits until every node has heard of every other one.
     pub fn await_members(&self) {
-        let deadline = Instant::now() + FIRST_PUSH_MAX;
         let knows = |node: &Node, other: &Node| {
             node.peer == other.peer
                 || self.life(node).contains(&format!("node up : '{}'", other.peer))
         };
-        while !self.nodes.iter().all(|node| self.nodes.iter().all(|other| knows(node, other))) {
-            assert!(Instant::now() < deadline, "the nodes do not hear of each other");
-            thread::sleep(Duration::from_millis(10));
+        await_that("the nodes hear of each other", || {
+            self.nodes.iter().all(|node| self.nodes.iter().all(|other| knows(node, other)))
+        });
+    }
+
+    /// Waits until each node counts all as members and is ready, and the storage is up to date.
+    #[track_caller]
+    pub fn await_recovery(&self) {
+        let members = format!("\nhighlander_cluster_members {}\n", self.nodes.len());
+        for admin in self.nodes.iter().map(|it| it.proxy.admin()) {
+            await_that("the node is ready, and knows the others", || {
+                http::get_at(admin, "/-/ready").is_ok()
+                    && http::get_at(admin, "/metrics").is_ok_and(|it| it.contains(&members))
+            });
         }
+        self.storage.await_run_of(HEAVY);
     }
 
     /// The node's own status says that it leads.
@@ -239,7 +247,7 @@ impl Cluster {
                 return (*leader, begun.elapsed());
             }
             assert!(begun.elapsed() < wait_max, "none of {among:?} leads in {wait_max:?}");
-            thread::sleep(Duration::from_millis(5));
+            thread::sleep(Duration::from_millis(20));
         }
     }
 
@@ -307,7 +315,7 @@ impl Cluster {
         for source in &self.sources {
             let Some(replica) = &source.running else { continue };
             replica.assert_nothing_failed();
-            let foreign = stored.foreign_to(source.setup.replica, &replica.samples(3600));
+            let foreign = stored.foreign_to(source.setup.replica, &replica.samples());
             assert_eq!(foreign, 0, "samples that replica {} has not", source.setup.replica);
         }
         for node in &self.nodes {

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{CAUGHT_UP, Cluster, LEADERLESS_MAX};
+use crate::cluster::{Cluster, LEADERLESS_MAX};
 use crate::http;
 use crate::namespaces::{ETCD_IP, Network, STORAGE_IP};
-use crate::pair::{HEAVY, HELD_MAX, LIGHT};
+use crate::pair::{HEAVY, LIGHT};
 use crate::program::{Program, fresh_dir};
 use crate::stage::watch;
 
@@ -46,7 +46,7 @@ fn the_leader_is_cut_off_from_the_others_and_refuses_and_nothing_is_missing_afte
         let retried = cluster.source(HEAVY).samples_retried();
         assert!(!cluster.leads(first), "the one that is cut off");
         network.heal(first, &others);
-        thread::sleep(CAUGHT_UP + HELD_MAX);
+        cluster.await_recovery();
         let leading: Vec<usize> = (0..all.len()).filter(|number| cluster.leads(*number)).collect();
         cluster.note(&format_args!(
             "the one cut off answered {refused} and wrote {written}, its source sent {retried} \
@@ -74,7 +74,7 @@ fn the_leader_is_cut_off_from_the_storage_and_keeps_the_lead_and_nothing_is_miss
         let retried = cluster.source(HEAVY).samples_retried();
         let standby = cluster.source(LIGHT).samples_retried();
         network.heal_off(first, STORAGE_IP);
-        thread::sleep(CAUGHT_UP + HELD_MAX);
+        cluster.await_recovery();
         cluster.note(&format_args!("sent again {retried}, by the standby {standby}"));
         cluster.assert_whole(1);
         assert!(retried > 0.0, "the storage was not away");
@@ -129,7 +129,7 @@ fn of_two_nodes_the_one_that_is_cut_off_from_the_etcd_refuses_and_nothing_is_mis
         assert!(!cluster.leads(first), "the one that is cut off");
         network.heal(first, &others);
         network.heal_off(first, ETCD_IP);
-        thread::sleep(CAUGHT_UP + HELD_MAX);
+        cluster.await_recovery();
         let leading: Vec<usize> = (0..all.len()).filter(|number| cluster.leads(*number)).collect();
         cluster.note(&format_args!("it answered {refused} and wrote {written}; {leading:?} lead"));
         cluster.assert_whole(2);

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
-use crate::cluster::{CAUGHT_UP, Cluster, LEADERLESS_MAX, Site};
-use crate::pair::HEARD;
+use crate::cluster::{Cluster, LEADERLESS_MAX, Site};
 use crate::program::LOCAL;
 
 const FROZEN: Duration = Duration::from_secs(15);
@@ -29,9 +28,8 @@ fn freeze_leader_under(cluster: &mut Cluster, writes: [&[SocketAddr]; 2]) {
     thread::sleep(FROZEN.saturating_sub(without));
     let before = cluster.nodes[first].tap.requests();
     cluster.nodes[first].proxy.thaw();
-    thread::sleep(HEARD);
+    cluster.await_recovery();
     let written = cluster.nodes[first].tap.requests() - before;
-    thread::sleep(CAUGHT_UP);
     let leading: Vec<usize> =
         (0..cluster.nodes.len()).filter(|number| cluster.leads(*number)).collect();
     cluster.note(&format_args!("{leading:?} lead, written on waking {written}"));

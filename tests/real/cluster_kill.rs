@@ -1,15 +1,15 @@
 //! The leader is killed again and again without a shutdown: the other node goes on.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::balancer::Balancer;
-use crate::cluster::{CAUGHT_UP, Cluster, LEADERLESS_MAX, Site};
-use crate::pair::{EXPIRY, HEAVY, ROUND_OF_KILLS, SETTLED, SHORT_PATIENCE};
+use crate::cluster::{Cluster, LEADERLESS_MAX, Site};
+use crate::pair::{EXPIRY, HEAVY, LIGHT, ROUND_OF_KILLS, SETTLED_SCRAPES, SHORT_PATIENCE};
 use crate::program::LOCAL;
 use crate::stage::watch_or;
 
-/// The time between two kills.
+/// About the time between two kills.
 const EVERY: Duration = Duration::from_secs(20);
 /// The time until a killed node starts again.
 const DOWN: Duration = Duration::from_secs(5);
@@ -20,19 +20,17 @@ fn kill_leaders(cluster: &mut Cluster) -> usize {
     let rounds = watch_or(EVERY * 3).as_secs() / EVERY.as_secs();
     let mut leaderless = Vec::new();
     for _ in 0..rounds {
-        let begun = Instant::now();
         let leader = cluster.leader();
         cluster.nodes[leader].proxy.kill();
         let (_, without) = cluster.await_leader(&cluster.others(leader), LEADERLESS_MAX);
         leaderless.push(without);
         thread::sleep(DOWN.saturating_sub(without));
         cluster.nodes[leader].proxy.start_again();
-        thread::sleep(EVERY.saturating_sub(begun.elapsed()));
+        cluster.await_recovery();
     }
     leaderless.sort_unstable();
     let (median, last) = (leaderless[leaderless.len() / 2], leaderless[leaderless.len() - 1]);
     cluster.note(&format_args!("{rounds} kills, no leader for {median:?}, {last:?} at most"));
-    thread::sleep(CAUGHT_UP);
     leaderless.len()
 }
 
@@ -69,8 +67,7 @@ fn the_leader_and_the_promoted_source_die_at_once_under_sources_that_push_to_bot
     promoted.kill();
     let (_, without) = cluster.await_leader(&cluster.others(leader), LEADERLESS_MAX);
     cluster.note(&format_args!("no leader for {without:?}"));
-    // The source's silence counts from its last request, and is checked once a second.
-    thread::sleep(EXPIRY + CAUGHT_UP);
+    cluster.storage.await_run_of(LIGHT);
     cluster.assert_whole(2);
 }
 
@@ -88,7 +85,7 @@ fn the_leader_and_the_promoted_source_die_at_once_behind_a_balancer_and_nothing_
             cluster.start_source_again(HEAVY, &write);
             // The new leader takes its absence for a pause, and watches it for four of them.
             cluster.await_promotions(promotions + 1, ROUND_OF_KILLS * 3);
-            thread::sleep(SETTLED);
+            cluster.target.await_scrapes(HEAVY, SETTLED_SCRAPES);
         }
         let (leader, promotions) = (cluster.leader(), cluster.promotions());
         let promoted = cluster.take_source(HEAVY);

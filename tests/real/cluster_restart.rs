@@ -1,10 +1,8 @@
 //! The nodes are restarted one after the other, as for a new version: no source is refused.
 
-use std::thread;
-
 use crate::balancer::Balancer;
-use crate::cluster::{CAUGHT_UP, Cluster, Site};
-use crate::pair::{HEARD, HEAVY, ROUND_OF_KILLS, SHORT_PATIENCE};
+use crate::cluster::{Cluster, Site};
+use crate::pair::{HEAVY, ROUND_OF_KILLS, SHORT_PATIENCE};
 use crate::program::LOCAL;
 
 #[test]
@@ -19,17 +17,15 @@ fn the_nodes_are_restarted_one_after_the_other_and_no_request_is_refused() {
         let leader = cluster.leader();
         let status = cluster.nodes[leader].proxy.restart();
         assert!(status.success(), "{status}");
-        cluster.await_members();
-        thread::sleep(HEARD);
+        cluster.await_recovery();
     }
-    thread::sleep(CAUGHT_UP);
     let answers = balancer.answers();
     cluster.note(&format_args!("answers at the balancer {answers:?}"));
     let retried = cluster.samples_retried() - before;
     cluster.assert_whole(4);
     let refused = answers.iter().filter(|(answer, _)| answer.starts_with("503"));
     assert_eq!(refused.count(), 0, "{answers:?}");
-    // A connection may break at the end of a process, during a request of a hundred samples.
+    // A connection may break at the end of a process, during a request.
     cluster.note(&format_args!("sent again {retried}"));
 }
 

@@ -7,7 +7,7 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::pair::{BIGGER, EXPIRY, HEARD, HEAVY, HELD_MAX, LIGHT, LOST, Pair, VACANT};
+use crate::pair::{BIGGER, EXPIRY, HEAVY, LIGHT, LOST, Pair, VACANT};
 use crate::prometheus::Edition;
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
@@ -22,10 +22,9 @@ fn a_restarted_heavier_one_is_promoted_again_and_nothing_is_missing() {
     let mut pair = start("restart", &[]);
     pair.stop(HEAVY);
     pair.await_failover(1, EXPIRY);
-    thread::sleep(HEARD);
+    pair.stage.storage.await_run_of(LIGHT);
     pair.start_again(HEAVY);
     pair.await_take_over(3);
-    thread::sleep(HEARD);
     pair.assert_whole(&[HEAVY, LIGHT, HEAVY]);
     pair.assert_told(&[BIGGER, LOST, VACANT, BIGGER]);
     pair.stage.proxy.assert_handed_over(2);
@@ -35,12 +34,12 @@ fn a_restarted_heavier_one_is_promoted_again_and_nothing_is_missing() {
 fn a_promoted_one_that_is_back_before_it_is_lost_keeps_its_seat_and_the_standby_fills_its_hole() {
     /// A Prometheus scrapes only five seconds after its start, so the hole is longer by that.
     const DOWN: Duration = Duration::from_secs(8);
-    let mut pair = start("quick-restart", &["--health-expiry", "25s"]);
+    let mut pair = start("quick-restart", &["--health-expiry", "60s"]);
     for end in [Pair::kill, Pair::stop] {
         end(&mut pair, HEAVY);
         thread::sleep(DOWN);
         pair.start_again(HEAVY);
-        pair.await_scrapes(HEAVY, 12);
+        pair.stage.storage.await_run_of(HEAVY);
     }
     pair.assert_whole(&[HEAVY, LIGHT, HEAVY, LIGHT, HEAVY]);
     pair.assert_told(&[BIGGER]);
@@ -52,7 +51,7 @@ fn a_promoted_one_that_is_frozen_for_25_seconds_leaves_no_hole() {
     pair.replica(HEAVY).freeze();
     thread::sleep(Duration::from_secs(25));
     pair.replica(HEAVY).thaw();
-    thread::sleep(HELD_MAX + HEARD);
+    pair.stage.storage.await_run_of(HEAVY);
     pair.assert_whole(&[HEAVY, LIGHT, HEAVY]);
     // The length of its history decides whether it is lost before it is back.
     if pair.stage.proxy.election().len() > 1 {
@@ -68,10 +67,9 @@ fn a_frozen_promoted_one_is_lost_and_promoted_again_and_nothing_is_missing() {
     let pair = start("freeze", &["--health-expiry-max", "8s"]);
     pair.replica(HEAVY).freeze();
     pair.await_failover(1, EXPIRY_MAX);
-    thread::sleep(HEARD);
+    pair.stage.storage.await_run_of(LIGHT);
     pair.replica(HEAVY).thaw();
     pair.await_take_over(3);
-    thread::sleep(HEARD);
     pair.assert_whole(&[HEAVY, LIGHT, HEAVY]);
     pair.assert_told(&[BIGGER, LOST, VACANT, BIGGER]);
     pair.stage.proxy.assert_handed_over(2);

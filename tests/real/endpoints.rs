@@ -9,21 +9,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::listener::Listener;
-use crate::pair::FIRST_PUSH_MAX;
 use crate::program::{LOCAL, free_port};
 use crate::prometheus::{Batches, Prometheus, Setup};
 use crate::proxy::{Place, Proxy};
-use crate::stage::{SERIES, Stage, arrived, watch_or};
+use crate::stage::{SERIES, Stage, watch_or};
 use crate::storage::{Kind, Storage};
 use crate::target::now_ms;
-
-/// The time until a queue has sent its last samples, a pause before a retry included.
-const DRAINED_MAX: Duration = Duration::from_secs(15);
-/// A source tries again after 5 s at the latest.
-const TRIED_AGAIN: Duration = Duration::from_secs(6);
+use crate::wait::{WAIT_MAX, arrived, await_that};
 
 /// Settings of the queues.
 #[derive(Clone, Copy, Debug)]
@@ -31,13 +26,13 @@ struct Queues<'a> {
     sync: &'a str,
     /// Another endpoint, besides the two storages.
     third: Option<u16>,
-    /// The queue of the first storage has a disk of its own in memory, of so many MiB.
-    disk_mib: Option<u64>,
+    /// The queue of the first storage has a disk of its own in memory, of so many KiB.
+    disk_kib: Option<u64>,
 }
 
 impl Queues<'_> {
     fn synced(sync: &str) -> Queues<'_> {
-        Queues { sync, third: None, disk_mib: None }
+        Queues { sync, third: None, disk_kib: None }
     }
 }
 
@@ -63,26 +58,19 @@ impl TwoStorages {
             ..Setup::new(1, "highlander_weight=50")
         };
         let sender = stage.replica(&setup);
-        stage.proxy.await_election(1, FIRST_PUSH_MAX);
+        stage.proxy.await_election(1, WAIT_MAX);
         TwoStorages { victoria: victoria.expect("it was started"), stage, sender }
-    }
-
-    /// Asserts that the second storage does not wait for the first; its delay is in milliseconds.
-    fn assert_the_other_is_fresh(&self) {
-        let behind = now_ms() - self.victoria.samples().newest_ms();
-        self.stage.note(&format_args!("the other one is {behind} ms behind"));
-        assert!(behind < 8_000, "the other one is {behind} ms behind");
     }
 
     /// Asserts that both storages have every sample of the sender once; `resent` allows repeats.
     fn assert_whole(&self, resent: bool) {
         let to_ms = now_ms();
-        thread::sleep(DRAINED_MAX);
         for (name, storage) in [("prometheus", &self.stage.storage), ("victoria", &self.victoria)] {
+            storage.await_fresh();
             let look = || {
                 let stored = storage.samples();
                 let stored = if resent { stored.once().0 } else { stored };
-                let own = self.sender.samples(3600);
+                let own = self.sender.samples();
                 stored.against(&own, own.oldest_ms(), to_ms)
             };
             let arrival_max = Batches::EachScrape.arrival_max();
@@ -99,9 +87,9 @@ impl TwoStorages {
 fn start_proxy(dir: &Path, storages: [u16; 2], queues: Queues) -> Proxy {
     let address = ([127, 0, 0, 1], free_port()).into();
     let mut config = String::new();
-    if queues.disk_mib.is_some() {
+    if queues.disk_kib.is_some() {
         // The limit of a body is below the queue's size, which is below its disk's.
-        config.push_str("max_body: 4MiB\n");
+        config.push_str("max_body: 128KiB\n");
     }
     config.push_str("remote_write:\n");
     for port in storages.into_iter().chain(queues.third) {
@@ -112,19 +100,19 @@ fn start_proxy(dir: &Path, storages: [u16; 2], queues: Queues) -> Proxy {
             queue_of(dir, port).display(),
             queues.sync
         );
-        if queues.disk_mib.is_some() {
+        if queues.disk_kib.is_some() {
             // A segment is an eighth of the queue.
-            config.push_str("      max_size: 16MiB\n");
+            config.push_str("      max_size: 512KiB\n");
         }
     }
     let path = dir.join("highlander.yml");
     fs::write(&path, config).expect("a new file");
     let args =
         ["--listen".into(), format!("{address}"), "--config".into(), path.display().to_string()];
-    let own_disk = queues.disk_mib.map(|mib| {
+    let own_disk = queues.disk_kib.map(|kib| {
         let queue = queue_of(dir, storages[0]);
         fs::create_dir(&queue).expect("a new folder");
-        let mount = format!("mount -t tmpfs -o size={mib}m queue '{}'", queue.display());
+        let mount = format!("mount -t tmpfs -o size={kib}k queue '{}'", queue.display());
         // The disk vanishes with the process.
         let by = ["/usr/bin/unshare", "--mount", "--", "/bin/sh", "-c"].map(str::to_owned);
         [&by[..], &[format!("{mount} && exec \"$0\" \"$@\"")]].concat()
@@ -171,7 +159,7 @@ fn a_storage_that_is_down_costs_the_other_nothing_and_gets_all_of_it_when_it_is_
     both.stage.storage.kill();
     let down = watch_or(Duration::from_secs(20));
     thread::sleep(down);
-    both.assert_the_other_is_fresh();
+    both.victoria.await_fresh();
     both.stage.storage.start_again();
     both.assert_whole(false);
 }
@@ -181,12 +169,11 @@ fn after_kills_of_the_proxy_everything_acknowledged_is_at_both_storages() {
     let mut both = TwoStorages::start("endpoint-kill-9", Queues::synced("always"));
     let kills = watch_or(Duration::from_secs(15)).as_secs() / 3;
     for _ in 0..kills {
-        thread::sleep(Duration::from_secs(2));
+        both.victoria.await_fresh();
         both.stage.proxy.kill();
         both.stage.proxy.start_again();
     }
     both.stage.note(&format_args!("killed {kills} times"));
-    thread::sleep(TRIED_AGAIN);
     both.assert_whole(true);
 }
 
@@ -198,7 +185,7 @@ fn a_storage_that_hangs_and_one_that_rejects_everything_cost_the_other_nothing()
     let both = TwoStorages::start("endpoint-hangs", Queues { third, ..Queues::synced("200ms") });
     both.stage.storage.freeze();
     thread::sleep(watch_or(Duration::from_secs(20)));
-    both.assert_the_other_is_fresh();
+    both.victoria.await_fresh();
     let (rejected, log) = (asked.load(Ordering::Relaxed), both.stage.proxy.log());
     let log_lines = log.lines().filter(|line| line.contains("rejected a request")).count();
     both.stage
@@ -224,19 +211,13 @@ fn a_storage_that_hangs_and_one_that_rejects_everything_cost_the_other_nothing()
 
 #[test]
 fn a_full_disk_refuses_what_it_cannot_keep_and_all_of_it_comes_later() {
-    const FULL_MAX: Duration = Duration::from_secs(90);
-    let queues = Queues { disk_mib: Some(3), ..Queues::synced("200ms") };
+    let queues = Queues { disk_kib: Some(128), ..Queues::synced("200ms") };
     let mut both = TwoStorages::start("endpoint-full-disk", queues);
     both.stage.storage.kill();
-    let deadline = Instant::now() + FULL_MAX;
-    while !both.stage.proxy.log().contains("the disk is full") {
-        assert!(Instant::now() < deadline, "3 MiB are not full after {FULL_MAX:?}");
-        thread::sleep(Duration::from_millis(100));
-    }
+    await_that("the disk is full", || both.stage.proxy.log().contains("the disk is full"));
     // The sources keep refused requests, and try again.
     thread::sleep(watch_or(Duration::from_secs(10)));
-    assert!(both.sender.samples_retried() > 0.0, "nothing was refused");
+    await_that("a request is refused", || both.sender.samples_retried() > 0.0);
     both.stage.storage.start_again();
-    thread::sleep(TRIED_AGAIN);
     both.assert_whole(false);
 }

@@ -6,10 +6,9 @@
 //! nothing overlaps, nothing has failed (see [`Pair::assert_whole`]), there was no other promotion,
 //! and the log has the cost of each hand-over.
 
-use std::thread;
 use std::time::Duration;
 
-use crate::pair::{BIGGER, EXPIRY, HEARD, HEAVY, LIGHT, LOST, Pair, VACANT};
+use crate::pair::{BIGGER, EXPIRY, HEAVY, LIGHT, LOST, Pair, VACANT};
 use crate::prometheus::{Batches, Edition, Setup};
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
@@ -25,7 +24,7 @@ pub fn kill_promoted(name: &'static str, kind: Kind, setups: [Setup; 2], flags: 
 pub fn fail_over(mut pair: Pair, silence_max: Duration) -> Pair {
     pair.kill(HEAVY);
     pair.await_failover(1, silence_max);
-    thread::sleep(HEARD);
+    pair.stage.storage.await_run_of(LIGHT);
     pair.assert_whole(&[HEAVY, LIGHT]);
     pair.assert_told(&[BIGGER, LOST, VACANT]);
     pair.stage.proxy.assert_handed_over(1);
@@ -64,7 +63,7 @@ fn after_ten_failovers_in_a_row_under_eight_shards_nothing_is_missing_and_no_ser
         replicas.push(if promoted == HEAVY { LIGHT } else { HEAVY });
         pair.start_again(promoted);
         // Both have been heard for a while before the next one dies.
-        pair.await_scrapes(promoted, 6);
+        pair.stage.target.await_scrapes(promoted, 6);
     }
     let to_ms = now_ms();
     pair.stage.signals.explain(&["restless_seat"]);

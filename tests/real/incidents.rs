@@ -9,18 +9,17 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::http;
-use crate::pair::{FIRST_PUSH_MAX, HEAVY, LIGHT, Pair, SETTLED};
+use crate::pair::{HEAVY, LIGHT, Pair};
 use crate::program::{LOCAL, Program, free_port};
-use crate::prometheus::{Batches, Edition, Prometheus, Setup};
+use crate::prometheus::{Batches, Edition, Prometheus, SCRAPE_MS, Setup};
 use crate::proxy::{Place, Proxy};
 use crate::recorder::{Gate, Recorder};
 use crate::series::Sample;
 use crate::signals::SAID_WITHIN;
-use crate::stage::{Stage, watch_or};
+use crate::stage::{SERIES, Stage, watch_or};
 use crate::storage::Kind;
 use crate::target::now_ms;
-
-const SERIES: usize = 100;
+use crate::wait::{WAIT_MAX, await_that};
 
 fn write_entry(stage: &Stage, name: &str, weight: u32) -> String {
     let address = stage.proxy.address();
@@ -50,8 +49,8 @@ fn senders_with_an_old_password_are_a_loss_until_it_is_acknowledged() {
         );
         Prometheus::start_with(&stage.dir, name, &config)
     });
-    stage.proxy.await_election(1, 2 * FIRST_PUSH_MAX);
-    thread::sleep(SETTLED);
+    stage.proxy.await_election(1, WAIT_MAX);
+    await_that("both have sent", || replicas.iter().all(Prometheus::has_sent));
     stage.signals.assert_quiet();
 
     set_password(&stage.dir, "new");
@@ -60,7 +59,8 @@ fn senders_with_an_old_password_are_a_loss_until_it_is_acknowledged() {
     assert!(replicas.iter().map(dropped).sum::<f64>() > 0.0, "no sender has dropped anything");
 
     set_password(&stage.dir, "old");
-    thread::sleep(SETTLED);
+    // The first request with the right password may have been on its way beside a denied one.
+    (0..2).for_each(|_| stage.storage.await_fresh());
     http::post(stage.proxy.admin().port(), "/-/acknowledge", "").expect("it is acknowledged");
     stage.signals.explain(&["a sender drops such a request", "HighlanderLosses"]);
     stage.signals.assert_quiet();
@@ -79,7 +79,7 @@ fn a_health_check_on_the_data_port_hides_neither_a_dead_standby_nor_a_dead_pair(
             }
         });
         // The check is promoted first.
-        stage.proxy.await_election(1, FIRST_PUSH_MAX);
+        stage.proxy.await_election(1, WAIT_MAX);
         let mut pair = Pair::start(stage, Pair::setups([Edition::Old; 2]));
         pair.stage.signals.assert_quiet();
         pair.kill(LIGHT);
@@ -108,14 +108,15 @@ fn a_replica_that_finds_its_targets_late_leaves_no_alert_for_its_former_seat() {
     };
     let (a, b) = (("a", HEAVY, 50), ("b", LIGHT, 10));
     let _first = Prometheus::start_with(&stage.dir, "a", &config(a, &["load"]));
-    stage.proxy.await_election(1, 2 * FIRST_PUSH_MAX);
+    stage.proxy.await_election(1, WAIT_MAX);
     let second = Prometheus::start_with(&stage.dir, "b", &config(b, &["itself"]));
     let own_seat = r#"highlander_promoted_info{group=~".*#2"}"#;
     stage.signals.assert_soon(own_seat, 2 * SAID_WITHIN);
     second.reload(&config(b, &["load"]));
     stage.signals.assert_soon(&format!("up == 1 unless on () {own_seat}"), 2 * SAID_WITHIN);
     // The alerts are evaluated some seconds after the scrape.
-    thread::sleep(SETTLED);
+    let later = format!("timestamp(up) > {}", now_ms() / 1000 + 6);
+    stage.signals.assert_soon(&later, WAIT_MAX);
     stage.signals.assert_quiet();
 }
 
@@ -127,13 +128,13 @@ fn proxy_to(dir: &Path, remote: &str) -> Proxy {
 
 #[test]
 fn a_trial_counts_the_scrapes_that_a_failover_has_saved() {
-    const AWAY: usize = 23;
+    const AWAY: usize = 16;
     let stage = Stage::set_with("trial-failover", SERIES, Kind::OldVictoria, |dir, _| {
         proxy_to(dir, "none")
     });
     let mut pair = Pair::start(stage, Pair::setups([Edition::Old; 2]));
     pair.kill(HEAVY);
-    pair.await_scrapes(LIGHT, AWAY);
+    pair.stage.target.await_scrapes(LIGHT, AWAY);
     pair.stage.signals.explain(&["HighlanderNoStandby"]);
     pair.stage.signals.assert_fault_said("lost_standby", "has no standby any more");
     let filled = pair.stage.signals.statuses()[0]["filled"]["scrapes"].as_u64().expect("a count");
@@ -148,7 +149,7 @@ fn a_remote_with_the_write_path_stores_everything_and_is_green() {
         proxy_to(dir, &format!("http://127.0.0.1:{port}/api/v1/write"))
     });
     let sender = stage.replica(&Setup::new(HEAVY, ""));
-    stage.proxy.await_election(1, FIRST_PUSH_MAX);
+    stage.proxy.await_election(1, WAIT_MAX);
     stage.assert_steady(&sender, Batches::Default, 1);
 }
 
@@ -157,16 +158,13 @@ fn two_unnamed_servers_behind_one_address_are_a_fault_and_no_loss() {
     let stage = Stage::set("unnamed", SERIES, Kind::OldVictoria, &["--hold-window", "10m"]);
     let first = stage.replica(&Setup::new(HEAVY, ""));
     let last_scrape = |server: &Prometheus| {
-        let deadline = Instant::now() + 2 * FIRST_PUSH_MAX;
-        while server.samples(60).iter().next().is_none() {
-            assert!(Instant::now() < deadline, "it does not scrape");
-            thread::sleep(Duration::from_millis(200));
-        }
-        server.samples(60).newest_ms()
+        await_that("it scrapes", || server.samples().newest_ms() > 0);
+        server.samples().newest_ms()
     };
     // docs/limits.md names the phases at which two servers look like one: a half and a third.
     let is_told_apart = |second: &Prometheus| {
-        let phase = (last_scrape(second) - last_scrape(&first)).rem_euclid(1000);
+        let phase =
+            (last_scrape(second) - last_scrape(&first)).rem_euclid(SCRAPE_MS) * 1000 / SCRAPE_MS;
         matches!(phase.min(1000 - phase), 30..300 | 370..450)
     };
     let mut seconds = (0..20).map(|salt| stage.replica(&Setup { salt, ..Setup::new(LIGHT, "") }));

@@ -3,19 +3,18 @@
 //!
 //! Every test ends by reading the storage back and judging it series by series; a status code or a
 //! counter of the proxy is no proof. `signals.rs` then holds status and alerts against that truth.
-//! `tests/run` installs the programs. A missing program fails the
+//! `tests/install` brings the programs. A missing program fails the
 //! test, for a skipped test looks just like a passed one.
 //!
-//! `HIGHLANDER_REAL_SECONDS` sets how long a steady state is watched. The default of 25 makes all
-//! tests last ten minutes; use 60 and more before a release. The healthy pair at slow scrapes is
-//! watched for three times that.
+//! `HIGHLANDER_REAL_SECONDS` sets how long a steady state is watched, 25 by default. The healthy pair
+//! at slow scrapes is watched for three times that.
 //!
 //! Nodes of a cluster are killed, restarted, frozen, and cut off from each other. The cuts need
 //! networks in namespaces, and so root. The leader is killed three times, or as often as fits into
 //! `HIGHLANDER_REAL_SECONDS`.
 //!
-//! The tests run side by side: eight in `tests/run`, otherwise one for each core. The programs of one
-//! test together need a fifth of a core, and most of its time is waiting.
+//! Many tests run side by side, so each has few series and [waits](wait) for conditions. A test
+//! sleeps only to let a fault last, or to watch that something does not happen.
 
 mod balancer;
 mod capture;
@@ -32,7 +31,6 @@ mod failover;
 mod http;
 mod incidents;
 mod ingress;
-mod json;
 #[path = "../judge/mod.rs"]
 mod judge;
 mod listener;
@@ -65,5 +63,6 @@ mod twin;
 mod verdict;
 mod verify;
 mod versions;
+mod wait;
 #[path = "../program/dist/yaml.rs"]
 mod yaml;

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -15,13 +15,14 @@ use crate::cloud::{Cloud, Node, SECRET, WORKLOAD_TOKEN};
 use crate::http;
 use crate::namespaces::Network;
 use crate::pair::{HEAVY, LIGHT, Pair};
-use crate::program::{Program, START_MAX, free_port, fresh_dir};
-use crate::prometheus::{Batches, Edition, Prometheus, Setup, peer};
+use crate::program::{Program, free_port, fresh_dir};
+use crate::prometheus::{Batches, Edition, Prometheus, SCRAPE_SECONDS, Setup, peer};
 use crate::proxy::Proxy;
 use crate::signals::Signals;
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
 use crate::target::Target;
+use crate::wait::await_that;
 
 /// The URL of an endpoint up to its name, its further keys, and the owner that the storage must find.
 type Stanza<'s> = (&'s str, &'s str, &'s str);
@@ -55,7 +56,7 @@ fn write_by(
     let signals = Signals::watch(&cloud.dir, [&proxy]);
     let own = if is_compared { entries("direct") } else { String::new() };
     let config = format!(
-        "global: {{scrape_interval: 1s}}\nscrape_configs:\n- {{job_name: load, metrics_path: /replica/1, \
+        "global: {{scrape_interval: {SCRAPE_SECONDS}s}}\nscrape_configs:\n- {{job_name: load, metrics_path: /replica/1, \
          static_configs: [{{targets: ['127.0.0.1:{}']}}]}}\nremote_write:\n- {{url: 'http://{}/w'}}\n{own}",
         target.port(),
         proxy.address()
@@ -301,11 +302,7 @@ fn a_denial_reaches_the_source_only_when_a_new_token_is_denied_too() {
     let signals = Signals::watch(&cloud.dir, [&proxy]);
     let ask = || http::status(proxy.address(), "/?highlander_source=a").expect("an answer");
     assert_eq!(ask(), 503);
-    let deadline = Instant::now() + START_MAX;
-    while ask() == 503 {
-        assert!(Instant::now() < deadline, "{}", proxy.log());
-        thread::sleep(Duration::from_millis(100));
-    }
+    await_that("the new token is denied too", || ask() != 503);
     let words = http::get(proxy.address().port(), "/?highlander_source=a")
         .expect_err("it is denied")
         .to_string();
@@ -329,14 +326,6 @@ fn replica(
 ) -> Prometheus {
     let setup = Setup { batches: Batches::EachScrape, ..Setup::new(number, parameters) };
     Prometheus::start(&cloud.dir, &setup, target, &[to.address()])
-}
-
-fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + START_MAX;
-    while !holds() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        thread::sleep(Duration::from_millis(200));
-    }
 }
 
 #[test]
@@ -516,7 +505,7 @@ fn each_identity_of_azure_gets_its_token() {
     assert_eq!(cloud.requests().len(), before, "`check` asks no server");
 }
 
-/// Tokens live 10 s. The issuer is down for 30 s, and the promoted replica is killed in the middle of that. Then
+/// Tokens live 10 s. The issuer is down for longer, and the promoted replica is killed in the middle of that. Then
 /// the storage is down for longer than a token lives, and then all tokens are revoked twice.
 fn outlives_outages(name: &'static str, delivery: &str) {
     let mut around = None;
@@ -533,24 +522,28 @@ fn outlives_outages(name: &'static str, delivery: &str) {
     let mut pair = Pair::start(stage, setups);
     let status = || http::get(node.admin, "/status").expect("a page");
     cloud.set("issuer-down", true);
-    thread::sleep(Duration::from_secs(15));
-    let mut seen = status();
-    assert!(
-        seen.contains("has no credentials") && seen.contains("answers 503: closed for repairs"),
-        "{seen}"
-    );
-    assert!(seen.contains("waits for new credentials"), "{seen}");
-    let retried = pair.replica(HEAVY).samples_retried();
-    assert_eq!(retried > 0.0, delivery.ends_with("direct"), "only a queue takes samples meanwhile");
+    let mut seen = String::new();
+    await_that("the status says why samples wait", || {
+        seen = status();
+        ["has no credentials", "answers 503: closed for repairs", "waits for new credentials"]
+            .iter()
+            .all(|words| seen.contains(words))
+    });
+    let retried = || pair.replica(HEAVY).samples_retried();
+    if delivery.ends_with("direct") {
+        await_that("the source tries again", || retried() > 0.0);
+    } else {
+        pair.stage.target.await_scrapes(HEAVY, 3);
+        assert_eq!(retried(), 0.0, "a queue takes samples meanwhile");
+    }
     pair.kill(HEAVY);
     thread::sleep(Duration::from_secs(15));
     cloud.set("issuer-down", false);
     let await_stored = || {
-        let (before, deadline) = (cloud.requests().len(), Instant::now() + START_MAX);
-        while !cloud.requests()[before..].iter().any(|it| it["status"] == 204) {
-            assert!(Instant::now() < deadline, "nothing is stored: {}", status());
-            thread::sleep(Duration::from_millis(200));
-        }
+        let before = cloud.requests().len();
+        await_that("a request is stored", || {
+            cloud.requests()[before..].iter().any(|it| it["status"] == 204)
+        });
     };
     await_stored();
     cloud.set("storage-down", true);
@@ -566,7 +559,7 @@ fn outlives_outages(name: &'static str, delivery: &str) {
         assert!(cloud.requests().iter().filter(|it| it["status"] == 401).count() >= count);
     }
     seen += &status();
-    pair.await_scrapes(LIGHT, 5);
+    pair.stage.storage.await_run_of(LIGHT);
     pair.assert_whole(&[HEAVY, LIGHT]);
     cloud.assert_no_secret_in(&pair.stage.proxy, &node, &seen);
 }

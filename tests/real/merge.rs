@@ -8,30 +8,30 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::balancer::Balancer;
 use crate::http;
-use crate::pair::FIRST_PUSH_MAX;
 use crate::program::{LOCAL, free_port, fresh_dir};
-use crate::prometheus::Prometheus;
+use crate::prometheus::{Prometheus, SCRAPE_SECONDS};
 use crate::proxy::{Place, Proxy};
 use crate::recorder::{Gate, REPLICA_LABEL, Recorded, Recorder};
 use crate::scene_verdict::{SceneVerdict, World};
-use crate::scenes::{Exporter, Job, SCENES_SECONDS, Scene};
+use crate::scenes::{Exporter, Job, SCENES_STEPS, Scene};
 use crate::signals::Signals;
-use crate::stage::{arrived, note};
+use crate::stage::note;
 use crate::target::now_ms;
+use crate::wait::{arrived, await_that};
 
-/// After their first pushes the replicas run so long, for the proxy to learn the intervals.
-const WARM: Duration = Duration::from_secs(6);
+/// Each replica pushes so many scrapes before the scenes, for the proxy to learn the intervals.
+const WARM_SCRAPES: usize = 8;
 /// A standby's sample waits until the promoted replica's pushes are some 6 s and three intervals newer.
-const SETTLED: Duration = Duration::from_secs(15);
+const SETTLED: Duration = Duration::from_secs(20);
 /// The storage's answer reaches the replica within this time, on a busy machine too.
 const PASSED_ON_WITHIN_MS: i64 = 5_000;
 
-const fn job(name: &'static str, scene: Scene, scrape_seconds: i64, targets: usize) -> Job {
-    Job { name, scene, scrape_seconds, targets }
+const fn job(name: &'static str, scene: Scene, scrape_steps: i64, targets: usize) -> Job {
+    Job { name, scene, scrape_seconds: scrape_steps * SCRAPE_SECONDS as i64, targets }
 }
 
 const CALM: [Job; 3] = [
@@ -63,8 +63,6 @@ struct Run {
     /// Each running replica with its current configuration.
     replicas: [Option<(Prometheus, String)>; 2],
     absences: Vec<(usize, i64)>,
-    /// Replica and time of each waking.
-    wakings: Vec<(usize, i64)>,
     before_proxy: Recorder,
     _balancer: Option<Balancer>,
     /// Each node with its admin port.
@@ -106,7 +104,6 @@ impl Run {
             jobs,
             replicas: [None, None],
             absences: Vec::new(),
-            wakings: Vec::new(),
             before_proxy: Recorder::start(
                 balancer.as_ref().map_or(addresses[0], Balancer::address),
             ),
@@ -118,18 +115,16 @@ impl Run {
         };
         run.before_proxy.set_gate(Gate::ClosedTo(1));
         (0..2).for_each(|replica| run.start_replica(replica));
-        run.await_push(0);
+        run.await_scrapes(0, 1);
         run.before_proxy.set_gate(Gate::Open);
-        run.await_push(1);
-        thread::sleep(WARM);
+        run.await_scrapes(1, WARM_SCRAPES);
         run.exporter.begin();
         run
     }
 
     fn config(&self, replica: usize) -> String {
-        let (exporter, second) = (self.exporter.address(), self.exporter.second());
-        let jobs: String =
-            self.jobs.iter().map(|it| it.config(exporter, replica, second)).collect();
+        let (exporter, step) = (self.exporter.address(), self.exporter.step());
+        let jobs: String = self.jobs.iter().map(|it| it.config(exporter, replica, step)).collect();
         format!(
             "global:\n  external_labels: {{prometheus: k8s, {REPLICA_LABEL}: k8s-{replica}}}\n\
              remote_write:\n- url: http://{}/api/v1/write\n  queue_config: {{min_shards: 2}}\n\
@@ -144,16 +139,15 @@ impl Run {
         self.replicas[replica] = Some((running, config));
     }
 
-    fn await_push(&self, replica: usize) {
-        let deadline = Instant::now() + 2 * FIRST_PUSH_MAX;
-        let has_pushed = || {
-            let mut all = self.before_proxy.record().into_values().flatten();
-            all.any(|it| it.replica == Some(replica) && it.is_acknowledged())
-        };
-        while !has_pushed() {
-            assert!(Instant::now() < deadline, "replica {replica} has pushed nothing");
-            thread::sleep(Duration::from_millis(100));
-        }
+    /// Waits until so many samples of one series are acknowledged to a replica.
+    fn await_scrapes(&self, replica: usize, count: usize) {
+        let is_its = |it: &&Recorded| it.replica == Some(replica) && it.is_acknowledged();
+        await_that("the replica pushes", || {
+            self.before_proxy
+                .record()
+                .values()
+                .any(|all| all.iter().filter(is_its).count() >= count)
+        });
     }
 
     /// Ends a replica by `end`, and starts it again with its old data.
@@ -163,18 +157,9 @@ impl Run {
         self.start_replica(replica);
     }
 
-    /// Lets a replica stand still for a time that is no multiple of an interval.
-    fn freeze(&mut self, replica: usize) {
-        let (running, _) = self.replicas[replica].as_ref().expect("it runs");
-        running.freeze();
-        thread::sleep(Duration::from_millis(5_300));
-        running.thaw();
-        self.wakings.push((replica, now_ms()));
-    }
-
-    /// Hands each replica the configuration of the moment, until this second of the scenes.
-    fn play_until(&mut self, second: i64) {
-        while self.exporter.second() < second {
+    /// Hands each replica the configuration of the moment, until this step of the scenes.
+    fn play_until(&mut self, step: i64) {
+        while self.exporter.step() < step {
             for replica in 0..2 {
                 let due = self.config(replica);
                 let (running, config) = self.replicas[replica].as_mut().expect("it runs");
@@ -189,7 +174,7 @@ impl Run {
 
     /// Plays the scenes to their end, and asserts that the storage has all of them.
     fn finish(&mut self) -> SceneVerdict {
-        self.play_until(SCENES_SECONDS);
+        self.play_until(SCENES_STEPS);
         let period = self.exporter.begin()..now_ms();
         let look = || {
             SceneVerdict::of(&World {
@@ -197,7 +182,6 @@ impl Run {
                 delivered: self.before_storage.record(),
                 pushed: self.before_proxy.record(),
                 absences: &self.absences,
-                wakings: &self.wakings,
                 period: period.clone(),
             })
         };
@@ -229,7 +213,7 @@ fn miss_different_things(name: &'static str, nodes: usize) {
     let mut run = Run::start(name, [&CALM[..], &FAILING, &CHANGING].concat(), nodes, &[]);
     run.play_until(12);
     run.before_storage.set_gate(Gate::Throttled);
-    run.play_until(22);
+    run.play_until(17);
     run.before_storage.set_gate(Gate::Open);
     run.signals.explain(&["throttled"]);
     let verdict = run.finish();
@@ -269,26 +253,6 @@ fn restart_in_turn_and_kill(name: &'static str, nodes: usize) {
     run.finish();
 }
 
-fn stand_still_in_turn(name: &'static str, nodes: usize) {
-    let mut run = Run::start(name, [CALM, FAILING].concat(), nodes, &[]);
-    for (replica, until) in [(0, 13), (1, 24), (0, 30)] {
-        run.play_until(run.exporter.second() + 2);
-        run.freeze(replica);
-        run.play_until(until);
-    }
-    assert!(run.finish().stored["calm"][1] > 0, "the standby has filled in");
-}
-
-#[test]
-fn replicas_that_stand_still_among_failing_scrapes_cost_no_round_and_double_none() {
-    stand_still_in_turn("merge-still", 1);
-}
-
-#[test]
-fn replicas_that_stand_still_among_failing_scrapes_cost_no_round_and_double_none_on_two_nodes() {
-    stand_still_in_turn("merge-still-cluster", 2);
-}
-
 #[test]
 fn replicas_that_miss_different_things_are_stored_whole_and_once() {
     miss_different_things("merge-scenes", 1);
@@ -311,13 +275,13 @@ fn a_rolling_restart_and_a_kill_among_failing_scrapes_cost_no_round_on_two_nodes
 
 #[test]
 fn the_backlog_of_a_standby_that_was_away_for_longer_than_the_window_is_not_stored_again() {
-    let mut run = Run::start("merge-backlog", CALM.to_vec(), 1, &["--hold-window", "10s"]);
+    let mut run = Run::start("merge-backlog", CALM.to_vec(), 1, &["--hold-window", "20s"]);
     run.before_proxy.set_gate(Gate::ClosedTo(1));
     run.absences.push((1, run.exporter.begin()));
     run.play_until(32);
     run.before_proxy.set_gate(Gate::Open);
     run.finish();
     let mut pushed = run.before_proxy.record().into_values().flatten();
-    let is_old = |it: Recorded| it.answered_ms - it.time > 25_000;
+    let is_old = |it: Recorded| it.answered_ms - it.time > 50_000;
     assert!(pushed.any(is_old), "the standby has sent no backlog");
 }

@@ -1,20 +1,17 @@
 //! Prometheus servers as the prometheus-operator runs them: two shards with two replicas each, one URL
 //! for all, no weights and no names, behind one address.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::ingress::Ingress;
-use crate::pair::{HEARD, SETTLED};
-use crate::prometheus::{Batches, Prometheus, Setup};
-use crate::stage::{Stage, arrived};
+use crate::pair::SETTLED_SCRAPES;
+use crate::prometheus::{Batches, Prometheus, SCRAPE_MS, Setup};
+use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
 use crate::target::{Target, now_ms};
 use crate::verdict::{ADDED, Expected, Replicas, Verdict};
+use crate::wait::{arrived, await_that};
 
-const SERIES: usize = 1000;
-/// Two scrapes, and ten seconds at least, tell the series of a new source.
-const PLACED_MAX: Duration = Duration::from_secs(60);
 /// The longest time until a source is lost whose connections others share.
 const LOST_MAX: Duration = Duration::from_secs(30);
 
@@ -24,17 +21,15 @@ fn setup(replica: u64, replica_label: &'static str) -> Setup {
 }
 
 fn await_seats(stage: &Stage, count: usize) {
-    let deadline = Instant::now() + PLACED_MAX;
-    while stage.proxy.log().matches("it has a seat in group").count() < count {
-        assert!(Instant::now() < deadline, "{}", stage.proxy.log());
-        thread::sleep(Duration::from_millis(100));
-    }
+    await_that("each shard has a seat", || {
+        stage.proxy.log().matches("it has a seat in group").count() >= count
+    });
 }
 
 #[test]
 fn of_two_shards_with_two_replicas_and_one_url_nothing_is_missing_whoever_dies_or_is_upgraded() {
-    let flags = ["--replica-labels", "prometheus_replica", "--health-expiry", "2s"];
-    let flags = [&flags[..], &["--health-expiry-max", "8s"]].concat();
+    let flags = ["--replica-labels", "prometheus_replica", "--health-expiry", "4s"];
+    let flags = [&flags[..], &["--health-expiry-max", "12s"]].concat();
     let stage = Stage::set("operator", SERIES, Kind::OldVictoria, &flags).behind(Ingress::haproxy);
     let (one, two) = (&stage.target, Target::start(SERIES));
     let mut setups = [setup(1, "0-a"), setup(2, "1-a"), setup(3, "0-b"), setup(4, "1-b")];
@@ -45,26 +40,27 @@ fn of_two_shards_with_two_replicas_and_one_url_nothing_is_missing_whoever_dies_o
     await_seats(&stage, 1);
     let ((third, _), (fourth, _)) = (start(3, one, &[1]), start(4, &two, &[2]));
     await_seats(&stage, 2);
-    thread::sleep(HEARD);
+    two.await_scrapes(4, SETTLED_SCRAPES);
     let start_again = |number: usize, target: &Target| {
         Prometheus::start(&stage.dir, &setups[number - 1], target, &[stage.write_address()])
     };
     // Promoted: the first of each shard.
-    for (promoted, lines) in [(first, 4), (second, 6)] {
+    for (promoted, standby, lines) in [(first, 3, 4), (second, 4, 6)] {
         promoted.kill();
         stage.proxy.await_election(lines, LOST_MAX);
-        thread::sleep(HEARD);
+        stage.storage.await_run_of(standby);
     }
     // The dead ones come back as standbys.
     let (first, second) = (start_again(1, one), start_again(2, &two));
-    thread::sleep(SETTLED);
+    one.await_scrapes(1, SETTLED_SCRAPES / 2);
+    two.await_scrapes(2, SETTLED_SCRAPES / 2);
     // An upgrade ends those that are promoted now, in good order.
     let mut back = Vec::new();
     for (promoted, number, target, lines) in [(third, 3, one, 8), (fourth, 4, &two, 10)] {
         promoted.stop();
         stage.proxy.await_election(lines, LOST_MAX);
         back.push(start_again(number, target));
-        thread::sleep(HEARD);
+        stage.storage.await_run_of(number as u64 - 2);
     }
     let to_ms = now_ms();
     for (target, from_ms, replicas) in [(one, first_ms, [1, 3, 1]), (&two, second_ms, [2, 4, 2])] {
@@ -72,7 +68,7 @@ fn of_two_shards_with_two_replicas_and_one_url_nothing_is_missing_whoever_dies_o
             series: SERIES + ADDED.len(),
             replicas: Replicas::Exactly(&replicas),
             scrapes: target.scrapes(),
-            scrape_ms: 1000,
+            scrape_ms: SCRAPE_MS,
             from_ms,
             to_ms,
         };

@@ -2,31 +2,27 @@
 //! must hold after each.
 
 use std::process::Command;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::prometheus::{Batches, Edition, Prometheus, Setup};
-use crate::stage::{SERIES, Stage, arrived};
+use crate::stage::{SERIES, Stage};
 use crate::storage::Storage;
 use crate::target::now_ms;
 use crate::verdict::{ADDED, Expected, Replicas, Verdict};
+use crate::wait::{WAIT_MAX, arrived, await_that};
 
 /// Defaults of the proxy's `--health-expiry` and `--health-tick`.
 pub const EXPIRY: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_secs(1);
 /// A busy machine may exceed a deadline by this.
 const SLACK: Duration = Duration::from_secs(5);
-/// The time from a replica's start to its first push: a Prometheus scrapes after five seconds, and
-/// then waits for a batch.
-pub const FIRST_PUSH_MAX: Duration = Duration::from_secs(20);
-/// The longest time from a heavier source's first push to its promotion: a scrape and some six seconds.
-pub const HELD_MAX: Duration = Duration::from_secs(10);
-/// A pair runs this long before anything happens to it: the proxy knows the pauses of both then.
-pub const SETTLED: Duration = Duration::from_secs(12);
-/// Each replica is heard this long between two events: enough to see that it is steady.
-pub const HEARD: Duration = Duration::from_secs(6);
+/// The longest time from a heavier replica's start to its promotion. It scrapes after five seconds,
+/// waits for a batch, and is then watched for a scrape and some six seconds.
+const TAKE_OVER_MAX: Duration = Duration::from_secs(30);
+/// A replica scrapes so often before anything happens to its pair: the proxy knows its pauses then.
+pub const SETTLED_SCRAPES: usize = 8;
 
 /// About the time in which a proxy and the promoted replica are killed, and both are back.
 pub const ROUND_OF_KILLS: Duration = Duration::from_secs(40);
@@ -71,10 +67,10 @@ impl Pair {
     pub fn start(stage: Stage, setups: [Setup; 2]) -> Pair {
         let [heavy, mut light] = setups;
         let first = stage.replica(&heavy);
-        let (_, promoted_ms) = stage.proxy.await_election(1, FIRST_PUSH_MAX);
+        let (_, promoted_ms) = stage.proxy.await_election(1, WAIT_MAX);
         let second = stage.replica_apart(&mut light, &[HEAVY]);
-        thread::sleep(SETTLED);
-        assert!(second.has_sent(), "the standby has sent nothing: it proves nothing");
+        await_that("the standby has sent", || second.has_sent());
+        stage.target.await_scrapes(LIGHT, SETTLED_SCRAPES);
         let running = [Some(first), Some(second)];
         Pair { stage, setups: [heavy, light], running, promoted_ms }
     }
@@ -111,17 +107,6 @@ impl Pair {
         self.running[place] = Some(self.stage.replica(&self.setups[place]));
     }
 
-    /// Waits until a replica has scraped this often from now on.
-    pub fn await_scrapes(&self, number: u64, count: usize) {
-        let scrapes = || self.stage.target.scrapes_ms(number).len();
-        let wanted = scrapes() + count;
-        let deadline = Instant::now() + self.scrape() * count as u32 + FIRST_PUSH_MAX;
-        while scrapes() < wanted {
-            assert!(Instant::now() < deadline, "replica {number} has scraped {} times", scrapes());
-            thread::sleep(Duration::from_millis(10));
-        }
-    }
-
     /// Waits until the promoted replica is lost after `lines` lines of the election, and a replica
     /// with the weight 0 is promoted.
     pub fn await_failover(&self, lines: usize, silence_max: Duration) {
@@ -131,10 +116,11 @@ impl Pair {
         assert!(line.ends_with(VACANT), "{line}");
     }
 
-    /// Waits until the heavier replica is promoted, after `lines` lines of the election.
+    /// Waits until the heavier replica is promoted and stored, after `lines` lines of the election.
     pub fn await_take_over(&self, lines: usize) {
-        let (line, _) = self.stage.proxy.await_election(lines + 1, FIRST_PUSH_MAX + HELD_MAX);
+        let (line, _) = self.stage.proxy.await_election(lines + 1, TAKE_OVER_MAX);
         assert!(line.ends_with(BIGGER), "{line}");
+        self.stage.storage.await_run_of(HEAVY);
     }
 
     /// Waits until the samples scraped by now are stored. From the first election on nothing is
@@ -163,7 +149,7 @@ impl Pair {
             let Some(replica) = replica else { continue };
             replica.assert_nothing_failed();
             if !setup.edition.is_agent() {
-                let foreign = stored.foreign_to(setup.replica, &replica.samples(3600));
+                let foreign = stored.foreign_to(setup.replica, &replica.samples());
                 assert_eq!(foreign, 0, "samples that replica {} has not", setup.replica);
             }
         }

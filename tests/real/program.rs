@@ -5,13 +5,18 @@
 //! a file, and the end of it is shown when the test fails, for the reason of a failure is nearly
 //! always in the log of another program.
 
+use std::cell::RefCell;
 use std::fs::{self, File};
-use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{self, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
 
 /// The longest time until a program answers: they start in under a second, but the machine may be
 /// busy with compilers and other tests. Only a test that fails waits so long.
@@ -36,7 +41,7 @@ impl Program {
     pub fn start(dir: &Path, name: &str, binary: &Path, args: &[String]) -> Program {
         assert!(
             binary.is_file(),
-            "{} is missing: tests/run installs what these tests need",
+            "{} is missing: tests/install brings what these tests need",
             binary.display()
         );
         let log = dir.join(format!("{name}.log"));
@@ -63,7 +68,7 @@ impl Program {
                 panic!("{} ended at its start: {status}", self.name);
             }
             assert!(Instant::now() < deadline, "{} does not get ready", self.name);
-            thread::sleep(Duration::from_millis(20));
+            thread::sleep(Duration::from_millis(50));
         }
     }
 
@@ -80,15 +85,8 @@ impl Program {
         self.child.id()
     }
 
-    /// Sends a signal by its name without SIG, with the shell's own `kill`: a bare Debian has no
-    /// other.
-    pub fn signal(&self, signal: &str) {
-        let id = self.id().to_string();
-        let status = Command::new("sh")
-            .args(["-c", "kill -s \"$0\" \"$1\"", signal, &id])
-            .status()
-            .expect("a shell");
-        assert!(status.success(), "SIG{signal} to {} failed", self.name);
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("our own child");
     }
 
     /// Kills the program and waits for its end.
@@ -100,7 +98,7 @@ impl Program {
     /// Asks the program to end, and returns its status; the test fails if it is still there after
     /// `wait_max`.
     pub fn stop(&mut self, wait_max: Duration) -> ExitStatus {
-        self.signal("TERM");
+        self.signal(Signal::TERM);
         let deadline = Instant::now() + wait_max;
         loop {
             if let Some(status) = self.child.try_wait().expect("our own child") {
@@ -139,22 +137,34 @@ pub fn fresh_dir(name: &str) -> PathBuf {
     dir
 }
 
-/// Returns a port of the loopback that is free for TCP and UDP, and is not handed out twice. It lies
-/// below the range from which the kernel picks ports for outgoing connections and for `bind` with
-/// port 0, so it stays free until its test uses it.
+/// Returns a port of the loopback that is free for TCP and UDP, and reserves it until the calling
+/// thread ends. It lies below the range from which the kernel picks ports for outgoing connections and
+/// for `bind` with port 0, so it stays free until its test uses it.
 pub fn free_port() -> u16 {
     const FIRST: u16 = 15_000;
     const COUNT: u16 = 15_000;
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Another test process at the same time starts elsewhere.
+    // Another test process starts elsewhere, so that a port rests after its test.
     let own = (std::process::id() % u32::from(COUNT)) as u16;
-    for _ in 0..COUNT {
-        // Relaxed: a counter that guards nothing.
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = FIRST + own.wrapping_mul(31).wrapping_add(step) % COUNT;
-        if TcpListener::bind((LOCAL, port)).is_ok() && UdpSocket::bind((LOCAL, port)).is_ok() {
-            return port;
-        }
-    }
-    panic!("no free port from {FIRST} on");
+    // Relaxed: a counter that guards nothing.
+    let steps = (0..COUNT).map(|_| NEXT.fetch_add(1, Ordering::Relaxed));
+    let mut ports = steps.map(|step| FIRST + own.wrapping_mul(997).wrapping_add(step) % COUNT);
+    ports.find(|port| reserve(*port) && is_unused(*port)).expect("a free port")
+}
+
+/// Returns false if a test in any process has reserved this port. The reservation is the name of an
+/// abstract socket: it has the scope of a port, and a killed process leaves nothing behind.
+pub fn reserve(port: u16) -> bool {
+    thread_local!(static RESERVED: RefCell<Vec<UnixDatagram>> = RefCell::default());
+    let name = net::SocketAddr::from_abstract_name(format!("highlander-test-port-{port}"));
+    let socket = UnixDatagram::bind_addr(&name.expect("a short name"));
+    socket.map(|it| RESERVED.with_borrow_mut(|all| all.push(it))).is_ok()
+}
+
+/// A trial `bind` won't do: a child that another test is just starting would keep that socket open.
+fn is_unused(port: u16) -> bool {
+    let tables =
+        ["udp", "udp6"].map(|it| fs::read_to_string(format!("/proc/thread-self/net/{it}")));
+    TcpStream::connect((LOCAL, port)).is_err()
+        && !tables.iter().flatten().any(|table| table.contains(&format!(":{port:04X} ")))
 }

@@ -6,14 +6,15 @@ use std::fmt::Write as _;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use rustix::process::Signal;
 
 use crate::http;
-use crate::json::Json;
 use crate::program::{Program, free_port};
-use crate::series::{Sample, Series};
+use crate::series::{JOB, Sample, Series};
 use crate::target::Target;
+use crate::wait::await_that;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Edition {
@@ -60,7 +61,7 @@ pub enum Batches {
 }
 
 impl Batches {
-    /// The longest time from the scrape of a sample into the storage, on a busy machine.
+    /// The longest usual time from the scrape of a sample into the storage.
     pub fn arrival_max(self) -> Duration {
         match self {
             Batches::Default => Duration::from_secs(8),
@@ -68,6 +69,10 @@ impl Batches {
         }
     }
 }
+
+/// The usual scrape interval. A busy machine delays a scrape by a small part of it.
+pub const SCRAPE_SECONDS: u32 = 2;
+pub const SCRAPE_MS: i64 = 1000 * SCRAPE_SECONDS as i64;
 
 /// The least time between the scrapes of two replicas that are apart. A busy machine delays a scrape by
 /// less.
@@ -94,15 +99,14 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// A replica of the machine's own release with one shard, a scrape a second, and defaults for
-    /// the rest.
+    /// A replica of the machine's own release with one shard, and defaults for the rest.
     pub fn new(replica: u64, parameters: &'static str) -> Setup {
         Setup {
             replica,
             edition: Edition::Old,
             parameters,
             shards: 1,
-            scrape_seconds: 1,
+            scrape_seconds: SCRAPE_SECONDS,
             batches: Batches::Default,
             version_2: false,
             replica_label: "",
@@ -143,7 +147,7 @@ impl Setup {
         match self.batches {
             Batches::Default => {}
             Batches::EachScrape => {
-                config.push_str(", max_samples_per_send: 100, batch_send_deadline: 1s")
+                config.push_str(", max_samples_per_send: 20, batch_send_deadline: 1s")
             }
         }
         config.push_str("}\n");
@@ -189,11 +193,7 @@ impl Prometheus {
     ) -> Prometheus {
         let interval_ms = i64::from(setup.scrape_seconds) * 1000;
         let await_scrape = |replica: u64, seen: usize| {
-            let deadline = Instant::now() + Duration::from_millis(3 * interval_ms as u64 + 10_000);
-            while target.scrapes_ms(replica).len() == seen {
-                assert!(Instant::now() < deadline, "replica {replica} does not scrape");
-                thread::sleep(Duration::from_millis(10));
-            }
+            await_that("the replica scrapes", || target.scrapes_ms(replica).len() > seen);
         };
         others.iter().for_each(|other| await_scrape(*other, 0));
         for salt in 0..20 {
@@ -233,7 +233,7 @@ impl Prometheus {
         let next = self.config_file.with_extension("next");
         fs::write(&next, config).expect("a configuration file");
         fs::rename(next, &self.config_file).expect("both are in one folder");
-        self.program.signal("HUP");
+        self.program.signal(Signal::HUP);
     }
 
     /// Starts a storage that accepts remote writes of both versions and scrapes nothing.
@@ -243,18 +243,17 @@ impl Prometheus {
         run(dir, "prometheus-storage", Edition::New, port, config, &flags)
     }
 
-    /// All samples of the scraped job in its own storage, not older than `seconds`.
-    pub fn samples(&self, seconds: u64) -> Series {
-        let query = http::escape(&format!("{{job=\"load\"}}[{seconds}s]"));
-        let answer =
-            http::get(self.port, &format!("/api/v1/query?query={query}")).expect("a query");
+    /// All samples of the scraped job in its own storage.
+    pub fn samples(&self) -> Series {
+        self.samples_of(JOB)
+    }
+
+    pub fn samples_of(&self, selector: &str) -> Series {
+        let query = http::escape(&format!("{selector}[1d]"));
+        let answer = http::get_json(self.port, &format!("/api/v1/query?query={query}"));
         let mut series = Series::default();
-        for one in Json::read(&answer).member("data").member("result").items() {
-            let samples = one.member("values").items().iter().map(|pair| Sample {
-                at_ms: (pair.items()[0].number() * 1000.0).round() as i64,
-                value: pair.items()[1].number(),
-            });
-            series.add(one.member("metric"), samples);
+        for one in answer["data"]["result"].as_array().expect("a list") {
+            series.add(&one["metric"], Sample::all_of(one));
         }
         series
     }
@@ -316,11 +315,11 @@ impl Prometheus {
 
     /// Stops the process, as on an overloaded machine: its connections stay open and silent.
     pub fn freeze(&self) {
-        self.program.signal("STOP");
+        self.program.signal(Signal::STOP);
     }
 
     pub fn thaw(&self) {
-        self.program.signal("CONT");
+        self.program.signal(Signal::CONT);
     }
 }
 

@@ -8,11 +8,11 @@ use std::process::ExitStatus;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
+
 use crate::program::{Program, free_port};
 use crate::target::now_ms;
-
-/// The longest time that a hand-over goes on after the samples of the next few scrapes are stored.
-const HAND_OVER_MAX: Duration = Duration::from_secs(15);
+use crate::wait::WAIT_MAX;
 
 const THIS_BUILD: &str = env!("CARGO_BIN_EXE_highlander");
 
@@ -80,11 +80,11 @@ impl Proxy {
 
     /// Stops the process, as on an overloaded machine: its connections stay open and silent.
     pub fn freeze(&self) {
-        self.program.signal("STOP");
+        self.program.signal(Signal::STOP);
     }
 
     pub fn thaw(&self) {
-        self.program.signal("CONT");
+        self.program.signal(Signal::CONT);
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -126,7 +126,7 @@ impl Proxy {
             }
             let waited = wait_max.as_secs();
             assert!(Instant::now() < deadline, "no {count} lines in {waited} s, but {lines:#?}");
-            thread::sleep(Duration::from_millis(10));
+            thread::sleep(Duration::from_millis(50));
         }
     }
 
@@ -137,7 +137,7 @@ impl Proxy {
             "reason", "from", "to", "bridged", "bodies", "replayed", "skipped", "lost", "duration",
             "peak",
         ];
-        let deadline = Instant::now() + HAND_OVER_MAX;
+        let deadline = Instant::now() + WAIT_MAX;
         let lines = loop {
             let lines = self.hand_overs();
             if lines.len() >= count_min || Instant::now() >= deadline {

@@ -3,13 +3,11 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::pair::{
-    BIGGER, FIRST_PUSH_MAX, HEARD, HEAVY, HELD_MAX, LIGHT, Pair, ROUND_OF_KILLS, SETTLED,
-    SHORT_PATIENCE,
-};
+use crate::pair::{BIGGER, HEAVY, LIGHT, Pair, ROUND_OF_KILLS, SETTLED_SCRAPES, SHORT_PATIENCE};
 use crate::prometheus::{Batches, Edition, Setup};
-use crate::stage::{SERIES, Stage, watch, watch_or};
+use crate::stage::{SERIES, Stage, watch_or};
 use crate::storage::Kind;
+use crate::wait::WAIT_MAX;
 
 #[test]
 fn the_proxy_ends_under_load_with_exit_code_0_and_after_its_restart_nothing_is_missing() {
@@ -17,14 +15,14 @@ fn the_proxy_ends_under_load_with_exit_code_0_and_after_its_restart_nothing_is_m
     let setup =
         Setup { shards: 8, batches: Batches::EachScrape, ..Setup::new(1, "highlander_weight=50") };
     let sender = stage.replica(&setup);
-    stage.proxy.await_election(1, FIRST_PUSH_MAX);
+    stage.proxy.await_election(1, WAIT_MAX);
     let rounds = 3;
     for _ in 0..rounds {
-        thread::sleep(HEARD / 2);
+        stage.storage.await_fresh();
         let status = stage.proxy.restart();
         assert!(status.success(), "{status}");
     }
-    thread::sleep(watch() / 2);
+    stage.storage.await_run_of(HEAVY);
     stage.assert_steady(&sender, Batches::EachScrape, 1 + rounds);
 }
 
@@ -39,8 +37,7 @@ fn after_kill_9_of_the_proxy_the_promoted_one_is_promoted_again_and_nothing_is_m
         pair.stage.proxy.kill();
         thread::sleep(Duration::from_secs(down));
         pair.stage.proxy.start_again();
-        // The senders try again after 5 s at the latest.
-        thread::sleep(HELD_MAX + HEARD);
+        pair.stage.storage.await_run_of(HEAVY);
     }
     pair.assert_whole(&[HEAVY]);
     pair.assert_told(&[BIGGER, BIGGER, BIGGER]);
@@ -61,7 +58,7 @@ fn kill_9_of_the_proxy_and_the_promoted_source_at_once_costs_nothing_with_a_hold
             pair.start_again(HEAVY);
             pair.await_take_over(lines);
             replicas.push(HEAVY);
-            thread::sleep(SETTLED);
+            pair.stage.target.await_scrapes(HEAVY, SETTLED_SCRAPES);
         }
         pair.kill(HEAVY);
         pair.stage.proxy.kill();

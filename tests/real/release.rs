@@ -9,26 +9,25 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::cluster::Site;
 use crate::namespaces::{Network, STORAGE_IP};
-use crate::program::{Program, START_MAX, fresh_dir};
-use crate::prometheus::{Batches, Prometheus, Setup, peer};
+use crate::pair::SETTLED_SCRAPES;
+use crate::program::{Program, fresh_dir};
+use crate::prometheus::{Batches, Prometheus, SCRAPE_MS, Setup, peer};
 use crate::signals::Signals;
-use crate::stage::{arrived, note};
+use crate::stage::{SERIES, note};
 use crate::storage::{Kind, Storage};
 use crate::target::{Target, now_ms};
 use crate::verdict::{ADDED, Expected, Replicas, Verdict};
+use crate::wait::{arrived, await_that};
 use crate::{http, yaml};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
-/// Other tests bring the load.
-const SERIES: usize = 100;
 /// The pods' search domain: the chart names the nodes without it.
 const DOMAIN: &str = "default.svc.cluster.test";
 
@@ -58,10 +57,9 @@ fn a_pair_writes_through_the_released_image_and_chart_to_https_until_sigterm() {
 }
 
 fn release(dir: &Path) {
-    // Xz would take longer than all the rest, and the tests beside this one keep time.
-    let mut command = Command::new("nice");
+    // Xz would take longer than all the rest.
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/dist/release"));
     command.env("DPKG_DEB_COMPRESSOR_TYPE", "none");
-    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/dist/release"));
     output(command.arg(dir).arg(env!("CARGO_BIN_EXE_highlander")));
 }
 
@@ -107,27 +105,22 @@ fn fail_over(dir: &Path, pods: &[Pod; 2], storage: &Storage) {
         replica_label,
         ..Setup::new(replica, "")
     };
-    let stored_of = |replica| {
-        let stored = storage.samples();
-        let counts = stored.iter().map(|(_, all)| all.iter().filter(|it| it.replica() == replica));
-        counts.map(Iterator::count).max().unwrap_or(0)
-    };
     let writes = pods.each_ref().map(|pod| [SocketAddr::new(pod.ip, 9091)]);
     let first = Prometheus::start(dir, &setup(1, "a"), &target, &writes[0]);
-    await_that("the first replica is stored", || stored_of(1) > 0);
+    storage.await_fresh();
     let from_ms = now_ms();
     let second = Prometheus::start_apart(dir, &mut setup(2, "b"), &[1], &target, &writes[1]);
-    await_that("the standby has sent", || second.has_sent() && target.scrapes_ms(2).len() > 15);
+    await_that("the standby has sent", || second.has_sent());
+    target.await_scrapes(2, SETTLED_SCRAPES);
     first.assert_nothing_failed();
     first.kill();
-    let filled = stored_of(2);
-    await_that("the standby is stored", || stored_of(2) > filled + 5);
+    storage.await_run_of(2);
 
     let expected = Expected {
         series: SERIES + ADDED.len(),
         replicas: Replicas::Exactly(&[1, 2]),
         scrapes: target.scrapes(),
-        scrape_ms: 1000,
+        scrape_ms: SCRAPE_MS,
         from_ms,
         to_ms: now_ms(),
     };
@@ -335,21 +328,13 @@ impl Drop for Pod {
     }
 }
 
-fn await_that(claim: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + START_MAX;
-    while !holds() {
-        assert!(Instant::now() < deadline, "never true: {claim}");
-        thread::sleep(Duration::from_secs(1));
-    }
-}
-
 fn shell(dir: &Path, line: &str) -> String {
     output(Command::new("sh").args(["-c", line]).current_dir(dir))
 }
 
 /// Asserts success and returns the standard output.
 fn output(command: &mut Command) -> String {
-    let output = command.output().expect("tests/run installs it");
+    let output = command.output().expect("tests/install brings it");
     let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     assert!(output.status.success(), "{command:?}: {}\n{out}{err}", output.status);
     out.into_owned()

@@ -9,16 +9,16 @@ use std::thread;
 use std::time::Duration;
 
 use crate::http;
-use crate::json::Json;
 use crate::listener::Listener;
 use crate::program::{LOCAL, free_port, fresh_dir};
 use crate::prometheus::Prometheus;
 use crate::recorder::{REPLICA_LABEL, Recorder};
 use crate::scenes::serve_pages;
+use crate::series::Sample;
 use crate::signals::Signals;
-use crate::stage::arrived;
 use crate::target::now_ms;
 use crate::twin::{await_push, start_proxy};
+use crate::wait::arrived;
 
 /// Long enough that a busy machine does not make a scrape fail, or leave one out.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -60,16 +60,14 @@ fn config(replica: usize, labels: Labels, exporter: SocketAddr, writes: &[Socket
     config
 }
 
-/// Returns the result of a query for each second of a period: job, time and value.
-fn query(storage: &Prometheus, query: &str, [from, to]: [i64; 2]) -> Vec<(String, f64, f64)> {
+/// Returns the result of a query for each second of a period, each with its job.
+fn query(storage: &Prometheus, query: &str, [from, to]: [i64; 2]) -> Vec<(String, Sample)> {
     let (query, [from, to]) = (http::escape(query), [from / 1000, to / 1000]);
     let path = format!("/api/v1/query_range?query={query}&start={from}&end={to}&step=1");
-    let answer = Json::read(&http::get(storage.port(), &path).expect("a query"));
+    let answer = http::get_json(storage.port(), &path);
     let mut all = Vec::new();
-    for series in answer.member("data").member("result").items() {
-        let job = series.member("metric").member("job").text();
-        let values = series.member("values").items().iter().map(Json::items);
-        all.extend(values.map(|it| (job.to_owned(), it[0].number(), it[1].number())));
+    for series in answer["data"]["result"].as_array().expect("a list") {
+        all.extend(Sample::all_of(series).map(|it| (series["metric"]["job"].to_string(), it)));
     }
     all
 }

@@ -6,19 +6,19 @@
 //! of its own, and its values tell who has sent them, as those of the target do.
 
 use std::fs;
-use std::thread;
 use std::time::Duration;
 
 use crate::http;
 use crate::judge::Sample;
-use crate::pair::{BIGGER, EXPIRY, FIRST_PUSH_MAX, HEAVY, LIGHT, LOST, VACANT};
+use crate::pair::{BIGGER, EXPIRY, HEAVY, LIGHT, LOST, VACANT};
 use crate::program::{Program, free_port};
 use crate::prometheus::peer;
 use crate::series::{LOAD, REPLICA_STEP};
-use crate::stage::{Stage, arrived};
+use crate::stage::Stage;
 use crate::storage::Kind;
 use crate::target::now_ms;
 use crate::verdict::{Expected, Replicas, Verdict};
+use crate::wait::{WAIT_MAX, arrived, await_that};
 
 /// A result for each is more than one request of a vmalert, which spreads them over its writers.
 const SERIES: usize = 300;
@@ -66,6 +66,12 @@ fn start(stage: &Stage, replica: u64, parameters: &str) -> Program {
     program
 }
 
+/// Waits until the storage has the results of so many evaluations from now on.
+fn await_evaluations(stage: &Stage, count: u32) {
+    let due_ms = now_ms() - (DELAY - INTERVAL * (count - 1)).as_millis() as i64;
+    await_that("the results are stored", || stage.storage.samples().newest_ms() > due_ms);
+}
+
 fn assert_whole(stage: &Stage, replicas: &[u64], promoted_ms: i64) {
     let delay_ms = DELAY.as_millis() as i64;
     let (scrape_ms, from_ms) = (INTERVAL.as_millis() as i64, promoted_ms - delay_ms);
@@ -91,12 +97,12 @@ fn a_pair_of_vmalerts_fails_over_and_no_series_of_their_rule_has_a_hole_or_anyth
     let stage = Stage::set("vmalerts", 0, Kind::NewVictoria, &[]);
     prepare(&stage);
     let mut heavy = start(&stage, HEAVY, "highlander_weight=50&highlander_source=a");
-    let (_, promoted_ms) = stage.proxy.await_election(1, FIRST_PUSH_MAX);
+    let (_, promoted_ms) = stage.proxy.await_election(1, WAIT_MAX);
     let _light = start(&stage, LIGHT, "highlander_source=b");
-    thread::sleep(INTERVAL * 4);
+    await_evaluations(&stage, 4);
     heavy.kill();
     stage.proxy.await_election(3, INTERVAL + EXPIRY * 2);
-    thread::sleep(INTERVAL * 2);
+    await_evaluations(&stage, 2);
     assert_whole(&stage, &[HEAVY, LIGHT], promoted_ms);
     let told = stage.proxy.election();
     let parts = [BIGGER, LOST, VACANT];

@@ -17,7 +17,7 @@ const JITTER_MIN_MS: i64 = 20;
 const UNEVEN_ROUNDS: i64 = 12;
 /// The longest wait of a sample in a default batch.
 const BATCH_WAIT_MS: i64 = 5_000;
-/// Further faults are only counted. The judge looks once a second, on the machine that it judges.
+/// Further faults are only counted. The judge looks again and again, on the machine that it judges.
 const FAULTS_SHOWN: usize = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,8 +50,6 @@ pub struct World<'w> {
     pub delivered: Record,
     /// Replica and time of each restart, and of each cut between it and the proxy.
     pub absences: &'w [(usize, i64)],
-    /// Replica and time of each waking after a standstill. That replica's scrape off the tick excuses nothing.
-    pub wakings: &'w [(usize, i64)],
     /// Samples of this time are judged.
     pub period: Range<i64>,
 }
@@ -347,15 +345,9 @@ impl<'w> Witness<'w> {
         });
         let stored = stored.collect();
         let (interval, mut last) = (job.scrape_seconds * 1000, BTreeMap::new());
-        let is_planned = |it: &Recorded| {
-            world.wakings.iter().any(|(replica, time)| {
-                it.replica == Some(*replica)
-                    && (time - BATCH_WAIT_MS / 10..time + 2 * interval).contains(&it.time)
-            })
-        };
         let deviations = pushed.iter().filter_map(|it| {
             let rest = (it.time - last.insert(it.replica, it.time)?) % interval;
-            (!is_planned(it)).then_some((it.time, rest.min(interval - rest)))
+            Some((it.time, rest.min(interval - rest)))
         });
         let deviations = deviations.collect();
         let mut acknowledged = pushed.clone();
@@ -541,9 +533,9 @@ fn stored_times(series: &[&Witness], period: &Range<i64>) -> Vec<i64> {
     times
 }
 
-/// Returns the faults of an `up` that is scraped each second. `scrapes` has replica, time, value and whether the sample
-/// is stored. Replica 0 wakes at `waking`.
-fn faults_of_up(scrapes: &[(usize, i64, f64, bool)], waking: i64) -> Vec<String> {
+/// Judges an `up` that is scraped each second. `scrapes` has replica, time, value and whether the sample
+/// is stored.
+fn judge_up(scrapes: &[(usize, i64, f64, bool)]) -> SceneVerdict {
     let labels = [("__name__", "up"), ("job", "flaky"), ("instance", "0")];
     let labels = Labels::from(labels.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let push = |&(replica, time, value, _): &(usize, i64, f64, bool)| Recorded {
@@ -560,10 +552,9 @@ fn faults_of_up(scrapes: &[(usize, i64, f64, bool)], waking: i64) -> Vec<String>
         pushed: Record::from([(labels.clone(), scrapes.iter().map(push).collect())]),
         delivered: Record::from([(labels, delivered.collect())]),
         absences: &[],
-        wakings: &[(0, waking)],
         period: 0..10_000,
     };
-    SceneVerdict::of(&world).faults
+    SceneVerdict::of(&world)
 }
 
 #[test]
@@ -578,21 +569,21 @@ fn a_sample_that_both_replicas_have_pushed_is_no_double_beside_the_next_one_of_e
             (0, 3_250, 1.0, true),
         ]
     };
-    assert_eq!(faults_of_up(&scrapes(2_000), 2_000), [""; 0]);
-    assert!(faults_of_up(&scrapes(2_001), 2_000)[0].starts_with("Doubled"));
+    let [same, apart] = [2_000, 2_001].map(|it| judge_up(&scrapes(it)));
+    assert!(same.faults.is_empty() && same.limits.is_empty(), "{same}");
+    assert_eq!(apart.limits, [(Limit::Uneven, 1)].into());
 }
 
 #[test]
-fn the_waking_of_one_replica_does_not_hide_that_the_machine_has_delayed_the_other() {
+fn a_failed_scrape_beside_a_good_one_is_a_fault_unless_the_machine_has_delayed_it() {
     let scrapes = |time_of_b: i64| {
         [
             (1, time_of_b - 1_000, 1.0, true),
             (1, 2_000, 0.0, true),
             (0, 2_421, 1.0, false),
-            (0, 2_685, 1.0, true),
-            (1, time_of_b + 1_000, 1.0, false),
+            (1, time_of_b + 1_000, 1.0, true),
         ]
     };
-    assert_eq!(faults_of_up(&scrapes(1_907), 2_421), [""; 0]);
-    assert!(faults_of_up(&scrapes(2_000), 2_421)[0].contains("down, though a replica reached it"));
+    assert_eq!(judge_up(&scrapes(1_907)).faults, [""; 0]);
+    assert!(judge_up(&scrapes(2_000)).faults[0].contains("down, though a replica reached it"));
 }

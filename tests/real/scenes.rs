@@ -11,10 +11,11 @@ use std::sync::{Arc, OnceLock};
 
 use crate::listener::Listener;
 use crate::program::LOCAL;
+use crate::prometheus::SCRAPE_MS;
 use crate::target::now_ms;
 
-/// Every scene is over after so many seconds.
-pub const SCENES_SECONDS: i64 = 36;
+/// Every scene is over after so many steps. A step is the shortest scrape interval.
+pub const SCENES_STEPS: i64 = 36;
 
 /// Series that each target has: a counter, and the buckets of a histogram.
 pub const COUNTER: &str = "hl_requests_total";
@@ -26,16 +27,16 @@ pub enum Scene {
     FastPath,
     /// One scrape in ten fails, for each replica by itself.
     Flaky,
-    /// Each replica cannot reach another third of the targets for 20 s.
+    /// Each replica cannot reach another third of the targets for 20 steps.
     Thirds,
     /// Each replica never reaches one of the targets.
     Unreachable,
     DownForBoth,
-    /// Targets come, go and come back, 4 s apart for the two replicas.
+    /// Targets come, go and come back, 4 steps apart for the two replicas.
     Churn,
-    /// This replica gets a job 15 s before the other.
+    /// This replica gets a job 15 steps before the other.
     NewJob(usize),
-    /// This replica gets a relabelling 18 s before the other.
+    /// This replica gets a relabelling 18 steps before the other.
     Relabelled(usize),
 }
 
@@ -55,19 +56,19 @@ pub struct Job {
 }
 
 impl Job {
-    /// Returns its part of a replica's `scrape_configs`, at this second of the scenes.
-    pub fn config(&self, exporter: SocketAddr, replica: usize, second: i64) -> String {
+    /// Returns its part of a replica's `scrape_configs`, at this step of the scenes.
+    pub fn config(&self, exporter: SocketAddr, replica: usize, step: i64) -> String {
         let Job { name, scene, scrape_seconds, targets } = *self;
-        if matches!(scene, Scene::NewJob(first) if second < if first == replica { 2 } else { 17 }) {
+        if matches!(scene, Scene::NewJob(first) if step < if first == replica { 2 } else { 17 }) {
             return String::new();
         }
         let mut config = format!("- job_name: {name}\n  scrape_interval: {scrape_seconds}s\n");
-        if matches!(scene, Scene::Relabelled(first) if second >= if first == replica { 4 } else { 22 })
+        if matches!(scene, Scene::Relabelled(first) if step >= if first == replica { 4 } else { 22 })
         {
             config.push_str("  metric_relabel_configs: [{target_label: team, replacement: a}]\n");
         }
         config.push_str("  static_configs:\n");
-        for target in (0..targets).filter(|target| self.is_listed(*target, replica, second)) {
+        for target in (0..targets).filter(|target| self.is_listed(*target, replica, step)) {
             let labels =
                 format!("instance: '{target}', __metrics_path__: /{name}/{target}/{replica}");
             writeln!(config, "  - {{targets: ['{exporter}'], labels: {{{labels}}}}}")
@@ -76,27 +77,27 @@ impl Job {
         config
     }
 
-    fn is_listed(&self, target: usize, replica: usize, second: i64) -> bool {
-        let second = second - if target % 2 == replica { 0 } else { 4 };
+    fn is_listed(&self, target: usize, replica: usize, step: i64) -> bool {
+        let step = step - if target % 2 == replica { 0 } else { 4 };
         match (self.scene, target / 2) {
-            (Scene::Churn, 0) => second < 6,
-            (Scene::Churn, 1) => second >= 6,
-            (Scene::Churn, 2) => (0..16).contains(&second),
-            (Scene::Churn, _) => !(2..20).contains(&second),
+            (Scene::Churn, 0) => step < 6,
+            (Scene::Churn, 1) => step >= 6,
+            (Scene::Churn, 2) => (0..16).contains(&step),
+            (Scene::Churn, _) => !(2..20).contains(&step),
             _ => true,
         }
     }
 
-    fn answers(&self, target: usize, replica: usize, second: i64) -> bool {
+    fn answers(&self, target: usize, replica: usize, step: i64) -> bool {
         match self.scene {
-            Scene::Flaky if (0..SCENES_SECONDS).contains(&second) => {
+            Scene::Flaky if (0..SCENES_STEPS).contains(&step) => {
                 let mut dice = DefaultHasher::new();
-                (self.name, target, replica, second).hash(&mut dice);
+                (self.name, target, replica, step).hash(&mut dice);
                 !dice.finish().is_multiple_of(10)
             }
-            Scene::Thirds => target % 3 != replica || !(4..24).contains(&second),
+            Scene::Thirds => target % 3 != replica || !(4..24).contains(&step),
             Scene::Unreachable => target != replica,
-            Scene::DownForBoth => !(6..30).contains(&second),
+            Scene::DownForBoth => !(6..30).contains(&step),
             _ => true,
         }
     }
@@ -125,14 +126,14 @@ impl Exporter {
         *self.began_ms.get_or_init(now_ms)
     }
 
-    /// The second of the scenes; negative before they begin.
-    pub fn second(&self) -> i64 {
-        second(&self.began_ms)
+    /// The step of the scenes; negative before they begin.
+    pub fn step(&self) -> i64 {
+        step(&self.began_ms)
     }
 }
 
-fn second(began_ms: &OnceLock<i64>) -> i64 {
-    began_ms.get().map_or(-1, |began_ms| (now_ms() - began_ms) / 1000)
+fn step(began_ms: &OnceLock<i64>) -> i64 {
+    began_ms.get().map_or(-1, |began_ms| (now_ms() - began_ms) / SCRAPE_MS)
 }
 
 fn serve(stream: TcpStream, jobs: &[Job], began_ms: &OnceLock<i64>) -> io::Result<()> {
@@ -140,7 +141,7 @@ fn serve(stream: TcpStream, jobs: &[Job], began_ms: &OnceLock<i64>) -> io::Resul
         let path: Vec<&str> = path.split('/').collect();
         let job = jobs.iter().find(|job| job.name == path[1]).expect("a known job");
         let [target, replica] = [path[2], path[3]].map(|it| it.parse().expect("a number"));
-        job.answers(target, replica, second(began_ms)).then(page)
+        job.answers(target, replica, step(began_ms)).then(page)
     })
 }
 

@@ -1,9 +1,7 @@
 //! All kinds of senders in one group: old and new, of both versions of the protocol, and vmagents.
 
-use std::thread;
-
 use crate::failover::kill_promoted;
-use crate::pair::{BIGGER, EXPIRY, HEARD, HEAVY, LIGHT, LOST, Pair, VACANT};
+use crate::pair::{BIGGER, EXPIRY, HEAVY, LIGHT, LOST, Pair, VACANT};
 use crate::prometheus::{Edition, Setup};
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
@@ -17,10 +15,9 @@ fn there_and_back(name: &'static str, kind: Kind, setups: [Setup; 2]) {
     let mut pair = Pair::start(Stage::set(name, SERIES, kind, &[]), setups);
     pair.kill(HEAVY);
     pair.await_failover(1, EXPIRY);
-    thread::sleep(HEARD);
+    pair.stage.storage.await_run_of(LIGHT);
     pair.start_again(HEAVY);
     pair.await_take_over(3);
-    thread::sleep(HEARD);
     pair.assert_whole(&[HEAVY, LIGHT, HEAVY]);
     pair.assert_told(&[BIGGER, LOST, VACANT, BIGGER]);
     pair.stage.proxy.assert_handed_over(2);

@@ -7,10 +7,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::json::Json;
+use serde_json::Value;
 
 /// The name of the series whose values show their replica.
 pub const LOAD: &str = "hl_load";
+
+/// Selects all series of the scraped job.
+pub const JOB: &str = r#"{job="load"}"#;
 
 /// The factor of a replica's number in a value: no test scrapes a million times.
 pub const REPLICA_STEP: u64 = 1_000_000;
@@ -23,6 +26,14 @@ pub struct Sample {
 }
 
 impl Sample {
+    /// Reads the samples of one series in a range that Prometheus has returned.
+    pub fn all_of(series: &Value) -> impl Iterator<Item = Sample> {
+        series["values"].as_array().expect("a range").iter().map(|pair| Sample {
+            at_ms: (pair[0].as_f64().expect("seconds") * 1000.0).round() as i64,
+            value: pair[1].as_str().and_then(|it| it.parse().ok()).expect("a number in a string"),
+        })
+    }
+
     /// The replica that scraped the sample.
     pub fn replica(&self) -> u64 {
         self.value as u64 / REPLICA_STEP
@@ -38,11 +49,12 @@ impl Series {
     ///
     /// Stale markers, which a scrape that timed out leaves, are dropped: Prometheus does not return
     /// its own, so there is nothing to compare them with.
-    pub fn add(&mut self, metric: &Json, samples: impl Iterator<Item = Sample>) {
+    pub fn add(&mut self, metric: &Value, samples: impl Iterator<Item = Sample>) {
         let labels: Vec<String> = metric
-            .members()
+            .as_object()
+            .expect("labels")
             .iter()
-            .map(|(name, value)| format!("{name}={:?}", value.text()))
+            .map(|(name, value)| format!("{name}={value}"))
             .collect();
         let known = self.0.entry(labels.join(",")).or_default();
         known.extend(samples.filter(|sample| !sample.value.is_nan()));
@@ -78,9 +90,9 @@ impl Series {
         labels.contains(&format!("__name__={name:?}"))
     }
 
-    /// The newest timestamp of all series.
+    /// The newest timestamp of all series, or 0.
     pub fn newest_ms(&self) -> i64 {
-        self.0.values().flatten().map(|sample| sample.at_ms).max().expect("there are samples")
+        self.0.values().flatten().map(|sample| sample.at_ms).max().unwrap_or_default()
     }
 
     /// The oldest timestamp of all series.

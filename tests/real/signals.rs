@@ -70,8 +70,7 @@ impl Signals {
     /// Returns one label of each series in a query's result.
     fn labels(&self, query: &str, label: &str) -> BTreeSet<String> {
         let path = format!("/api/v1/query?query={}", http::escape(query));
-        let answer = http::get(self.watcher.port(), &path).expect("a query");
-        let answer: Value = serde_json::from_str(&answer).expect("JSON");
+        let answer = http::get_json(self.watcher.port(), &path);
         let all = answer["data"]["result"].as_array().expect("a vector").iter();
         all.map(|it| it["metric"][label].as_str().expect("each has it").to_owned()).collect()
     }

@@ -4,8 +4,7 @@ use std::fmt::Display;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::ingress::Ingress;
 use crate::program::fresh_dir;
@@ -14,15 +13,13 @@ use crate::proxy::Proxy;
 use crate::signals::Signals;
 use crate::storage::{Kind, Storage};
 use crate::target::{Target, now_ms};
+use crate::wait::arrived;
 
-/// The number of series of a target with the load of a small installation.
-pub const SERIES: usize = 3000;
-/// Samples that come later than this, after the time that they usually take, count as missing.
-const LATE_MAX: Duration = Duration::from_secs(20);
+/// The number of series of a target: enough for several requests of each scrape.
+pub const SERIES: usize = 100;
 
 pub struct Stage {
     name: &'static str,
-    started: Instant,
     pub dir: PathBuf,
     pub target: Target,
     pub storage: Storage,
@@ -49,7 +46,7 @@ impl Stage {
         let storage = Storage::start(&dir, kind);
         let proxy = start(&dir, storage.port());
         let signals = Signals::watch(&dir, [&proxy]);
-        Stage { name, started: Instant::now(), dir, target, storage, proxy, signals, ingress: None }
+        Stage { name, dir, target, storage, proxy, signals, ingress: None }
     }
 
     /// Starts another proxy before ours, which all replicas write through.
@@ -82,7 +79,7 @@ impl Stage {
     pub fn assert_steady(&self, promoted: &Prometheus, batches: Batches, lines: usize) {
         let to_ms = now_ms();
         let look = || {
-            let own = promoted.samples(self.started.elapsed().as_secs() + 60);
+            let own = promoted.samples();
             self.storage.samples().against(&own, own.oldest_ms(), to_ms)
         };
         let tally = arrived(batches.arrival_max(), look, |tally| tally.missing > 0);
@@ -99,20 +96,6 @@ impl Stage {
     /// Prints a note about this test.
     pub fn note(&self, what: &dyn Display) {
         note(self.name, what);
-    }
-}
-
-/// Looks at a storage when samples have had `arrival_max` to arrive, and again for as long as some
-/// are missing: a busy machine may delay them, and late is not lost.
-pub fn arrived<T>(arrival_max: Duration, look: impl Fn() -> T, missing: impl Fn(&T) -> bool) -> T {
-    thread::sleep(arrival_max);
-    let deadline = Instant::now() + LATE_MAX;
-    loop {
-        let seen = look();
-        if !missing(&seen) || Instant::now() >= deadline {
-            return seen;
-        }
-        thread::sleep(Duration::from_secs(1));
     }
 }
 

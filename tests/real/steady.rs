@@ -1,24 +1,23 @@
 //! Nothing fails: every sample of the promoted replica is stored once, and nothing else is.
 
 use std::thread;
-use std::time::{Duration, Instant};
 
-use crate::pair::FIRST_PUSH_MAX;
 use crate::program::fresh_dir;
 use crate::prometheus::{Batches, Edition, Prometheus, Setup};
 use crate::stage::{SERIES, Stage, watch};
 use crate::storage::{Kind, Storage};
 use crate::target::now_ms;
+use crate::wait::{WAIT_MAX, await_that};
 
 /// Watches one promoted replica among standbys for a while; the first of `setups` is promoted.
 fn watch_group(name: &'static str, setups: &[Setup]) {
     let stage = Stage::set(name, SERIES, Kind::OldVictoria, &[]);
     let promoted = stage.replica(&setups[0]);
-    stage.proxy.await_election(1, FIRST_PUSH_MAX);
+    stage.proxy.await_election(1, WAIT_MAX);
     let standbys: Vec<Prometheus> = setups[1..].iter().map(|setup| stage.replica(setup)).collect();
     thread::sleep(watch());
     for standby in &standbys {
-        assert!(standby.has_sent(), "a standby has sent nothing: it proves nothing");
+        await_that("the standby has sent", || standby.has_sent());
         standby.assert_nothing_failed();
     }
     stage.assert_steady(&promoted, Batches::Default, 1);
@@ -57,14 +56,15 @@ fn of_four_prometheus_servers_only_the_promoted_one_is_stored_and_exactly_once()
 
 #[test]
 fn a_healthy_pair_at_slow_scrapes_loses_no_source() {
-    let stage = Stage::set("healthy-pair", 100, Kind::OldVictoria, &[]);
+    // These scrapes fill whole batches.
+    let stage = Stage::set("healthy-pair", 3000, Kind::OldVictoria, &[]);
     let slow =
         |replica, parameters| Setup { scrape_seconds: 15, ..Setup::new(replica, parameters) };
     let promoted = stage.replica(&slow(1, "highlander_weight=50"));
-    stage.proxy.await_election(1, FIRST_PUSH_MAX + Duration::from_secs(15));
+    stage.proxy.await_election(1, WAIT_MAX);
     let standby = stage.replica(&slow(2, "highlander_weight=0"));
     thread::sleep(watch() * 3);
-    assert!(standby.has_sent(), "a standby has sent nothing: it proves nothing");
+    await_that("the standby has sent", || standby.has_sent());
     stage.assert_steady(&promoted, Batches::Default, 1);
 }
 
@@ -77,7 +77,7 @@ fn remote_write_2_0_goes_through_to_a_prometheus_as_storage_and_is_stored_exactl
         version_2: true,
         ..Setup::new(1, "highlander_weight=50")
     });
-    stage.proxy.await_election(1, FIRST_PUSH_MAX);
+    stage.proxy.await_election(1, WAIT_MAX);
     thread::sleep(watch());
     // A 2.0 sender counts samples as failed unless the answer says that they were written.
     stage.assert_steady(&promoted, Batches::Default, 1);
@@ -97,12 +97,8 @@ fn the_storage_shows_a_sample_that_was_written_twice() {
         let import_and_see = |doubled: usize| {
             storage.import(&line);
             // A new series can be queried only after a moment.
-            let deadline = Instant::now() + Duration::from_secs(10);
             let tally = || storage.samples().against(&storage.samples(), now - 2000, now);
-            while tally().stored < 2 + doubled {
-                assert!(Instant::now() < deadline, "{kind:?}: {}", tally());
-                thread::sleep(Duration::from_millis(100));
-            }
+            await_that("the import is stored", || tally().stored >= 2 + doubled);
             assert_eq!(tally().doubled, doubled, "{kind:?}");
         };
         import_and_see(0);

@@ -7,14 +7,16 @@
 
 use std::path::{Path, PathBuf};
 
+use rustix::process::Signal;
+use serde_json::Value;
+
 use crate::http;
-use crate::json::Json;
 use crate::program::{Program, free_port};
 use crate::prometheus::{Prometheus, peer};
-use crate::series::{Sample, Series};
-
-/// Further back than any test began.
-const ALL_SECONDS: u64 = 3600;
+use crate::series::{JOB, LOAD, Sample, Series};
+use crate::target::now_ms;
+use crate::verdict::FILLED_MAX;
+use crate::wait::await_that;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
@@ -61,7 +63,7 @@ impl Storage {
     /// Stops the process, as on an overloaded machine: its connections stay open and silent.
     pub fn freeze(&self) {
         match &self.running {
-            StorageProcess::Victoria(program) => program.signal("STOP"),
+            StorageProcess::Victoria(program) => program.signal(Signal::STOP),
             StorageProcess::Prometheus(prometheus) => prometheus.freeze(),
             StorageProcess::Killed => panic!("it was killed"),
         }
@@ -69,7 +71,7 @@ impl Storage {
 
     pub fn thaw(&self) {
         match &self.running {
-            StorageProcess::Victoria(program) => program.signal("CONT"),
+            StorageProcess::Victoria(program) => program.signal(Signal::CONT),
             StorageProcess::Prometheus(prometheus) => prometheus.thaw(),
             StorageProcess::Killed => panic!("it was killed"),
         }
@@ -82,29 +84,54 @@ impl Storage {
 
     /// All stored samples of the scraped job.
     pub fn samples(&self) -> Series {
+        self.samples_of(JOB)
+    }
+
+    /// Waits until the storage has a scrape that is newer than this call.
+    #[track_caller]
+    pub fn await_fresh(&self) {
+        let from_ms = now_ms();
+        await_that("the storage is up to date", || self.samples_of("up").newest_ms() > from_ms);
+    }
+
+    /// Waits until the storage has more new scrapes of a replica than a standby would fill in.
+    #[track_caller]
+    pub fn await_run_of(&self, replica: u64) {
+        let (from_ms, first) = (now_ms(), format!(r#"{LOAD}{{handler="/api/v1/part/00000"}}"#));
+        await_that(&format!("replica {replica} is stored"), || {
+            let stored = self.samples_of(&first);
+            let all = stored.iter().flat_map(|(_, samples)| samples);
+            all.filter(|it| it.at_ms > from_ms && it.replica() == replica).count() > FILLED_MAX
+        });
+    }
+
+    fn samples_of(&self, selector: &str) -> Series {
         match &self.running {
-            StorageProcess::Victoria(_) => self.export(),
-            StorageProcess::Prometheus(prometheus) => prometheus.samples(ALL_SECONDS),
+            StorageProcess::Victoria(_) => self.export(selector),
+            StorageProcess::Prometheus(prometheus) => prometheus.samples_of(selector),
             StorageProcess::Killed => panic!("it was killed"),
         }
     }
 
-    fn export(&self) -> Series {
+    fn export(&self, selector: &str) -> Series {
         // Without the flush, the latest samples are not found yet.
         http::get(self.port, "/internal/force_flush").expect("a flush");
         // `reduce_mem_usage` returns the blocks as they are stored, one line each; merged blocks
         // would hide repeated samples.
-        let matching = http::escape("{job=\"load\"}");
+        let matching = http::escape(selector);
         let target = format!("/api/v1/export?reduce_mem_usage=1&match[]={matching}");
         let answer = http::get(self.port, &target).expect("an export");
         let mut series = Series::default();
-        for line in answer.lines() {
-            let block = Json::read(line);
-            let times = block.member("timestamps").items().iter();
-            let samples = times
-                .zip(block.member("values").items())
-                .map(|(at, value)| Sample { at_ms: at.number() as i64, value: value.number() });
-            series.add(block.member("metric"), samples);
+        // The older release writes a stale marker as NaN, which is no JSON.
+        for line in answer.replace("NaN", "null").lines() {
+            let block: Value = serde_json::from_str(line).expect("JSON");
+            let [times, values] =
+                ["timestamps", "values"].map(|it| block[it].as_array().expect("a list"));
+            let samples = times.iter().zip(values).map(|(at, value)| Sample {
+                at_ms: at.as_i64().expect("milliseconds"),
+                value: value.as_f64().unwrap_or(f64::NAN),
+            });
+            series.add(&block["metric"], samples);
         }
         series
     }

@@ -14,6 +14,7 @@ use crate::judge::Sample;
 use crate::listener::Listener;
 use crate::program::LOCAL;
 use crate::series::{LOAD, REPLICA_STEP};
+use crate::wait::await_that;
 
 /// The target serves until it is dropped.
 pub struct Target {
@@ -57,6 +58,13 @@ impl Target {
         }
         all.sort_unstable();
         all
+    }
+
+    /// Waits until a replica has scraped this often from now on.
+    #[track_caller]
+    pub fn await_scrapes(&self, replica: u64, count: usize) {
+        let wanted = self.scrapes_ms(replica).len() + count;
+        await_that("the replica scrapes", || self.scrapes_ms(replica).len() >= wanted);
     }
 
     /// Times of this replica's scrapes, in milliseconds since 1970.

@@ -3,16 +3,14 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
-use std::thread;
-use std::time::{Duration, Instant};
 
-use crate::pair::HEARD;
 use crate::program::{free_port, fresh_dir};
-use crate::prometheus::Prometheus;
+use crate::prometheus::{Prometheus, SCRAPE_MS, SCRAPE_SECONDS};
 use crate::proxy::{Place, Proxy};
 use crate::signals::Signals;
 use crate::storage::{Kind, Storage};
 use crate::target::Target;
+use crate::wait::{WAIT_MAX, await_that};
 
 const PAGE: &str = include_str!("../../docs/trial.md");
 
@@ -20,14 +18,6 @@ const PAGE: &str = include_str!("../../docs/trial.md");
 fn block(begin: &str) -> &'static str {
     let blocks = PAGE.split("```").filter_map(|it| Some(it.split_once('\n')?.1));
     blocks.into_iter().find(|it| it.starts_with(begin)).expect("the page has such a block")
-}
-
-fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    while !holds() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        thread::sleep(Duration::from_millis(500));
-    }
 }
 
 fn proxy(dir: &Path, address: SocketAddr, line: &str) -> Proxy {
@@ -70,13 +60,13 @@ fn the_page_leads_through_a_trial_to_the_switch_and_back_without_a_gap() {
             if replica == 1 { 1 } else { only_b.port() }
         );
         format!(
-            "global: {{scrape_interval: 1s, external_labels: {{prometheus_replica: p{replica}}}}}\nscrape_configs:\n\
+            "global: {{scrape_interval: {SCRAPE_SECONDS}s, external_labels: {{prometheus_replica: p{replica}}}}}\nscrape_configs:\n\
              - {{job_name: load, metrics_path: /replica/{replica}, static_configs: [{{targets: ['127.0.0.1:{}']}}, {second}]}}\n{entries}",
             target.port()
         )
     };
     let first = Prometheus::start_with(&dir, "p1", &config(1, &entries));
-    running.await_election(1, Duration::from_secs(60));
+    running.await_election(1, WAIT_MAX);
     let servers = [first, Prometheus::start_with(&dir, "p2", &config(2, &entries))];
     let status = || {
         let output = Command::new(env!("CARGO_BIN_EXE_highlander"))
@@ -99,7 +89,8 @@ fn the_page_leads_through_a_trial_to_the_switch_and_back_without_a_gap() {
         });
         up.flat_map(|(_, samples)| samples.iter().map(|it| it.at_ms)).collect::<Vec<i64>>()
     };
-    assert!(times(false).is_empty() && !times(true).is_empty());
+    await_that("the storage gets the data directly", || !times(true).is_empty());
+    assert!(times(false).is_empty());
 
     let reload = |entries: &str| {
         servers.iter().zip(1..).for_each(|(it, replica)| it.reload(&config(replica, entries)))
@@ -111,13 +102,16 @@ fn the_page_leads_through_a_trial_to_the_switch_and_back_without_a_gap() {
     let mut running = proxy(&dir, address, &line.replace("none", &format!("http://{direct}")));
     await_that("the storage gets the data both ways", || !times(false).is_empty());
     reload(&without(&direct));
-    thread::sleep(HEARD * 2);
+    let newest = || times(false).into_iter().max().zip(times(true).into_iter().max());
+    await_that("the storage gets the data only through the proxy", || {
+        newest().is_some_and(|(through, directly)| through > directly + 6 * SCRAPE_MS)
+    });
     let last_direct = times(true).into_iter().max();
     reload(&entries);
     await_that("the storage gets the data directly again", || {
         times(true).into_iter().max() > last_direct
     });
-    thread::sleep(HEARD);
+    storage.await_run_of(1);
     // The first server lacks one of two targets.
     signals.explain(&["lacking_targets", "odd_replica"]);
     signals.assert_quiet();
@@ -127,6 +121,6 @@ fn the_page_leads_through_a_trial_to_the_switch_and_back_without_a_gap() {
     all.sort_unstable();
     let mut scraped = target.scrapes_ms(1);
     scraped.retain(|it| (all[0]..all[all.len() - 1]).contains(it));
-    let is_stored = |at: &i64| all.iter().any(|it| it.abs_diff(*at) < 2000);
-    assert!(scraped.len() > 20 && scraped.iter().all(is_stored), "{scraped:?} {all:?}");
+    let is_stored = |at: &i64| all.iter().any(|it| (it - at).abs() < 2 * SCRAPE_MS);
+    assert!(scraped.len() > 15 && scraped.iter().all(is_stored), "{scraped:?} {all:?}");
 }

@@ -10,20 +10,19 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::http;
-use crate::json::Json;
 use crate::listener::Listener;
-use crate::pair::FIRST_PUSH_MAX;
 use crate::program::{LOCAL, free_port, fresh_dir};
 use crate::prometheus::Prometheus;
 use crate::proxy::{Place, Proxy};
 use crate::recorder::{Labels, REPLICA_LABEL, Recorder};
 use crate::scenes::serve_pages;
 use crate::signals::Signals;
-use crate::stage::{arrived, note};
+use crate::stage::note;
 use crate::target::now_ms;
+use crate::wait::{arrived, await_that};
 
 /// Long enough that a busy machine does not make a scrape fail, or leave one out.
 const INTERVAL_MS: i64 = 5_000;
@@ -108,11 +107,10 @@ pub fn start_proxy(dir: &Path, storage: &Recorder) -> (Proxy, SocketAddr) {
 }
 
 pub fn await_push(recorder: &Recorder, replica: usize) {
-    let deadline = Instant::now() + 2 * FIRST_PUSH_MAX;
-    while !recorder.record().into_values().flatten().any(|it| it.replica == Some(replica)) {
-        assert!(Instant::now() < deadline, "replica {replica} has pushed nothing");
-        thread::sleep(Duration::from_millis(100));
-    }
+    await_that("a push of the replica is acknowledged", || {
+        let mut all = recorder.record().into_values().flatten();
+        all.any(|it| it.replica == Some(replica) && it.is_acknowledged())
+    });
 }
 
 #[test]
@@ -172,9 +170,9 @@ fn while_the_promoted_replica_is_well_the_storage_equals_its_direct_copy_and_the
     assert_eq!(sum("highlander_source_samples_missed_total"), 0.0);
     assert_eq!(storage.metric("prometheus_tsdb_out_of_order_samples_total"), 0.0);
     // The standby's failing target is a fault of its own.
-    let status = Json::read(&http::get(admin.port(), "/api/v1/status").expect("its status"));
-    let wrong = Vec::from_iter(status.member("wrong").items().iter().map(Json::text));
-    assert!(wrong.iter().all(|it| it.contains("flaky")), "{wrong:#?}");
+    let status = http::get_json(admin.port(), "/api/v1/status");
+    let wrong = status["wrong"].as_array().expect("a list");
+    assert!(wrong.iter().all(|it| it.to_string().contains("flaky")), "{wrong:#?}");
     signals.explain(&["lacking_targets"]);
     signals.assert_quiet();
 }

@@ -23,7 +23,7 @@ pub const ADDED: [&str; 5] = [
 const JITTER_PARTS: i64 = 20;
 
 /// A standby fills in for so many scrapes that a busy machine makes the promoted replica miss.
-const FILLED_MAX: usize = 3;
+pub const FILLED_MAX: usize = 3;
 
 /// Expected samples of a storage.
 #[derive(Clone, Debug)]
@@ -210,7 +210,6 @@ fn spell(samples: &[Sample]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::Json;
     use crate::series::REPLICA_STEP;
 
     /// Reads "a0 b4": replicas and seconds.
@@ -230,7 +229,7 @@ mod tests {
             at_ms: it.time,
             value: (it.replica as u64 * REPLICA_STEP) as f64,
         });
-        series.add(&Json::read(r#"{"__name__":"hl_load"}"#), stored);
+        series.add(&serde_json::json!({ "__name__": LOAD }), stored);
         let scrapes = samples(scrapes);
         let (replicas, to_ms) = (Replicas::Exactly(&[1, 2]), scrapes[scrapes.len() - 1].time);
         let expected =

@@ -1,16 +1,16 @@
 //! `highlander verify` on real servers: it finds nothing after a failover, and each fault that is put into a storage.
 
-use std::thread;
-
 use serde_json::{Value, json};
 
 use crate::http;
-use crate::pair::{EXPIRY, HEARD, HEAVY, LIGHT, Pair};
+use crate::pair::{EXPIRY, HEAVY, LIGHT, Pair};
 use crate::program::fresh_dir;
-use crate::prometheus::{Edition, Prometheus};
-use crate::stage::{SERIES, Stage, arrived};
+use crate::prometheus::{Edition, Prometheus, SCRAPE_MS};
+use crate::series::Sample;
+use crate::stage::{SERIES, Stage};
 use crate::storage::{Kind, Storage};
 use crate::target::now_ms;
+use crate::wait::arrived;
 
 /// The promoted replica is killed, and comes back with its data. Returns the time until which all is stored.
 fn after_a_failover(name: &'static str, kind: Kind, editions: [Edition; 2]) -> (Pair, i64) {
@@ -19,7 +19,6 @@ fn after_a_failover(name: &'static str, kind: Kind, editions: [Edition; 2]) -> (
     pair.await_failover(1, EXPIRY);
     pair.start_again(HEAVY);
     pair.await_take_over(3);
-    thread::sleep(HEARD);
     let to_ms = now_ms();
     pair.assert_whole(&[HEAVY, LIGHT, HEAVY]);
     pair.assert_verified(to_ms);
@@ -28,12 +27,9 @@ fn after_a_failover(name: &'static str, kind: Kind, editions: [Edition; 2]) -> (
 
 /// Returns the labels of a replica's `up`, and its times.
 fn up_of(replica: &Prometheus) -> (Value, Vec<i64>) {
-    let answer =
-        http::get(replica.port(), &format!("/api/v1/query?query={}", http::escape("up[1h]")));
-    let answer: Value = serde_json::from_str(&answer.expect("a query")).expect("JSON");
-    let series = &answer["data"]["result"][0];
-    let seconds = series["values"].as_array().into_iter().flatten().filter_map(|it| it[0].as_f64());
-    (series["metric"].clone(), seconds.map(|it| (it * 1000.0).round() as i64).collect())
+    let path = format!("/api/v1/query?query={}", http::escape("up[1h]"));
+    let series = &http::get_json(replica.port(), &path)["data"]["result"][0];
+    (series["metric"].clone(), Sample::all_of(series).map(|it| it.at_ms).collect())
 }
 
 #[test]
@@ -51,12 +47,12 @@ fn it_finds_nothing_in_victoria_metrics_after_a_failover_but_a_hole_a_doubled_ro
     let mut times: Vec<i64> = heavy
         .iter()
         .copied()
-        .filter(|it| *it < light[0] - 500)
+        .filter(|it| *it < light[0] - SCRAPE_MS / 2)
         .chain(light.iter().copied())
         .collect();
-    let (hole, foreign) = (light[2], light[8] + 1);
+    let (hole, foreign) = (light[1], light[7] + 1);
     let doubled =
-        *heavy.iter().find(|it| **it > light[5]).expect("both have run for twelve seconds");
+        *heavy.iter().find(|it| **it > light[4]).expect("both have run for eight scrapes");
     times.retain(|it| *it != hole);
     times.extend([doubled, foreign]);
     let storage = Storage::start(&fresh_dir("verify-faults"), Kind::OldVictoria);
@@ -70,7 +66,8 @@ fn it_finds_nothing_in_victoria_metrics_after_a_failover_but_a_hole_a_doubled_ro
     assert_eq!((code, json!(counts)), (Some(1), json!([1, 1, 1])), "{result:#}");
     let [at_hole, at_double, at_foreign] =
         ["missing", "doubled", "foreign"].map(|it| result[it]["examples"][0]["time"].as_i64());
-    let is_near = |found: Option<i64>, put: i64| found.is_some_and(|it| it.abs_diff(put) < 1000);
+    let is_near =
+        |found: Option<i64>, put: i64| found.is_some_and(|it| (it - put).abs() < SCRAPE_MS);
     assert!(
         is_near(at_hole, hole) && is_near(at_double, doubled) && at_foreign == Some(foreign),
         "{result:#}"

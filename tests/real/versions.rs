@@ -6,13 +6,13 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use crate::pair::FIRST_PUSH_MAX;
 use crate::program::free_port;
 use crate::prometheus::{Batches, Edition, Setup};
 use crate::proxy::{Place, Proxy};
-use crate::stage::{SERIES, Stage, arrived, watch_or};
+use crate::stage::{SERIES, Stage, watch_or};
 use crate::storage::{Kind, Storage};
 use crate::target::now_ms;
+use crate::wait::{WAIT_MAX, arrived};
 
 const DOWNGRADED: &str = "does not take remote write 2.0";
 
@@ -39,12 +39,12 @@ fn assert_all_is_stored(stage: &Stage, others: &[Storage]) {
         ..Setup::new(1, "highlander_weight=50")
     };
     let sender = stage.replica(&setup);
-    stage.proxy.await_election(1, FIRST_PUSH_MAX);
+    stage.proxy.await_election(1, WAIT_MAX);
     thread::sleep(watch_or(Duration::from_secs(5)));
     let to_ms = now_ms();
     for storage in others.iter().chain([&stage.storage]) {
         let look = || {
-            let own = sender.samples(3600);
+            let own = sender.samples();
             storage.samples().against(&own, own.oldest_ms(), to_ms)
         };
         let tally = arrived(Batches::EachScrape.arrival_max(), look, |tally| tally.missing > 0);

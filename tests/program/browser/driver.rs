@@ -1,7 +1,7 @@
 //! A real Chromium, controlled by WebDriver: JSON over plain HTTP to its chromedriver.
 
 use std::fs::{self, Permissions};
-use std::io::{self, Write as _};
+use std::io::BufReader;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
+use ureq::http::{Request, Response};
+use ureq::{Agent, Body};
 
 use crate::program::{Program, free_port};
-use crate::support::{Got, read_request};
 
 /// The longest time for a change to appear on the page: the machine may be busy with a compiler.
 pub const APPEARS: Duration = Duration::from_secs(30);
@@ -177,10 +178,10 @@ fn bound_to_its_driver(dir: &Path) -> PathBuf {
 
 /// Sends a command to chromedriver and returns its value.
 fn ask(address: SocketAddr, method: &str, path: &str, body: &Value) -> Value {
-    let answer = exchange(address, method, path, body).expect("chromedriver listens");
-    let answer = answer.unwrap_or_else(|| panic!("no answer to {path}"));
-    let mut value: Value = serde_json::from_slice(&answer.body).expect("it answers in JSON");
-    assert!(answer.head.starts_with("HTTP/1.1 200 "), "{path}: {value:#}");
+    let mut answer = exchange(address, method, path, body).expect("chromedriver answers");
+    let text = BufReader::new(answer.body_mut().as_reader());
+    let mut value: Value = serde_json::from_reader(text).expect("it answers in JSON");
+    assert_eq!(answer.status(), 200, "{path}: {value:#}");
     value["value"].take()
 }
 
@@ -189,16 +190,12 @@ fn exchange(
     method: &str,
     path: &str,
     body: &Value,
-) -> io::Result<Option<Got>> {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let length = body.len();
-    let request = format!(
-        "{method} {path} HTTP/1.1\r\nHost: {address}\r\nContent-Type: application/json\r\n\
-         Content-Length: {length}\r\n\r\n{body}"
-    );
-    let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(ANSWER_MAX))?;
-    stream.write_all(request.as_bytes())?;
-    // The answer ends as a request does, by its Content-Length.
-    Ok(read_request(&mut stream, &mut Vec::new(), 0))
+) -> Result<Response<Body>, ureq::Error> {
+    let config = Agent::config_builder().proxy(None).http_status_as_error(false);
+    let agent = Agent::from(config.timeout_global(Some(ANSWER_MAX)).build());
+    let request = Request::builder().method(method).uri(format!("http://{address}{path}"));
+    match body {
+        Value::Null => agent.run(request.body(())?),
+        _ => agent.run(request.header("Content-Type", "application/json").body(body.to_string())?),
+    }
 }

@@ -1,7 +1,7 @@
 //! The status page in a real Chromium. It shows a failover, keeps names from outside as text, sends
 //! the requests that its buttons name, and copes with many groups and a small window.
 //!
-//! `tests/run` installs Chromium and its driver; if one is missing the test fails.
+//! `tests/install` brings Chromium and its driver; if one is missing the test fails.
 //! `take_pictures` saves pictures of the page.
 
 mod driver;
@@ -34,6 +34,7 @@ const MARK: &str = "window.isTheSame = true";
 const PROMOTED: &str = "document.querySelector('tr.on td')?.textContent";
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn a_failover_is_seen_as_it_happens_and_that_the_node_is_gone_too() {
     let mut stage = Stage::set("failover");
     let heavy = stage.source("acme", "metrics", "alpha", 50);
@@ -66,6 +67,7 @@ fn a_failover_is_seen_as_it_happens_and_that_the_node_is_gone_too() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn names_from_outside_stay_text() {
     let stage = Stage::set("hostile");
     let sources: Vec<_> =
@@ -104,6 +106,7 @@ fn names_from_outside_stay_text() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn a_click_on_promote_asks_first_and_then_the_source_is_promoted() {
     let stage = Stage::set("promote");
     let _first = stage.source("acme", "metrics", "alpha", 50);
@@ -130,6 +133,7 @@ fn a_click_on_promote_asks_first_and_then_the_source_is_promoted() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn an_action_is_sent_as_a_post_with_encoded_names_and_its_answer_is_shown_as_text() {
     let (name, coded) = HOSTILE[0];
     let mut document = fake::empty();
@@ -170,6 +174,7 @@ fn an_action_is_sent_as_a_post_with_encoded_names_and_its_answer_is_shown_as_tex
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn losses_are_acknowledged_with_a_click() {
     let fake = Fake::start(scene::document(30));
     let browser = Browser::start(&fresh_dir("browser-acknowledge"));
@@ -183,6 +188,7 @@ fn losses_are_acknowledged_with_a_click() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
     let fake = Fake::start(fake::many(500, 0));
     let browser = Browser::start(&fresh_dir("browser-many"));
@@ -246,6 +252,7 @@ fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn a_row_stays_the_same_element_while_its_figures_change() {
     let fake = Fake::start(fake::many(3, 0));
     let browser = Browser::start(&fresh_dir("browser-same"));
@@ -270,6 +277,7 @@ fn a_row_stays_the_same_element_while_its_figures_change() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn a_hidden_page_sends_no_request_and_a_visible_one_does_at_once() {
     let fake = Fake::start(fake::many(1, 0));
     let browser = Browser::start(&fresh_dir("browser-hidden"));
@@ -293,6 +301,7 @@ fn a_hidden_page_sends_no_request_and_a_visible_one_does_at_once() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn nothing_sticks_out_on_a_phone() {
     let fake = Fake::start(scene::document(4));
     let browser = Browser::start(&fresh_dir("browser-phone"));

@@ -27,6 +27,7 @@ fn prometheus(dir: &Path, name: &str, port: u16, config: &str) -> Program {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn an_unreachable_target_is_named_within_three_scrapes_and_a_refused_group_comes_first() {
     // Relaxed, here and below: lone values.
     let (is_cut, failed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));

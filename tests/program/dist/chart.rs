@@ -62,6 +62,7 @@ fn by_name(manifests: Vec<Value>) -> BTreeMap<(String, String), Value> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn with_its_defaults_the_chart_is_the_manifest() {
     let (chart, manifest) = (by_name(rendered(&[])), by_name(manifests()));
     let names = |all: &BTreeMap<_, _>| all.keys().cloned().collect::<Vec<_>>();
@@ -72,6 +73,7 @@ fn with_its_defaults_the_chart_is_the_manifest() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn the_program_takes_the_configuration_of_all_values() {
     let cases: [(&str, &[&str]); 5] = [
         ("chart-default", &[]),
@@ -103,6 +105,7 @@ fn the_program_takes_the_configuration_of_all_values() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn the_program_starts_with_the_configuration_of_the_chart() {
     Pod::new(&rendered(&[]), "chart-start", &key()).start();
 }
@@ -112,6 +115,7 @@ fn pod_of(all: &[Value]) -> &Value {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn a_pod_gets_an_account_with_a_role_variables_and_sidecars() {
     let values = [
         "serviceAccount.annotations.role=writer",
@@ -141,6 +145,7 @@ fn a_pod_gets_an_account_with_a_role_variables_and_sidecars() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn pods_may_share_a_machine_and_a_disk_needs_no_ephemeral_storage() {
     let soft = rendered(&["podAntiAffinity=soft", "persistence.size=5Gi"]);
     let rules = pod_of(&soft)["affinity"]["podAntiAffinity"].as_object().expect("rules");
@@ -162,6 +167,7 @@ fn pods_may_share_a_machine_and_a_disk_needs_no_ephemeral_storage() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn a_configuration_with_secrets_can_be_kept_out_of_config_maps() {
     let all = rendered(&["configInSecret=true"]);
     assert!(all.iter().all(|it| it["kind"] != "ConfigMap"));
@@ -170,6 +176,7 @@ fn a_configuration_with_secrets_can_be_kept_out_of_config_maps() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn on_open_shift_the_chart_names_no_user() {
     let (_, text) =
         helm(&["template", "highlander", "--api-versions", "security.openshift.io/v1"], &[]);
@@ -180,6 +187,7 @@ fn on_open_shift_the_chart_names_no_user() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn a_pod_that_has_only_ipv6_listens_and_is_advertised_there() {
     let all = rendered(&["ipFamily=IPv6"]);
     let config = configuration_of(&all);
@@ -193,6 +201,7 @@ fn a_pod_that_has_only_ipv6_listens_and_is_advertised_there() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn three_nodes_know_each_other_and_need_a_majority() {
     let all = rendered(&["replicas=3"]);
     let config = configuration_of(&all);
@@ -202,6 +211,7 @@ fn three_nodes_know_each_other_and_need_a_majority() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn the_operators_prometheus_finds_the_pods_and_the_alerts() {
     let all = rendered(&["serviceMonitor.enabled=true", "prometheusRule.enabled=true"]);
     let monitor = &one_of(&all, "ServiceMonitor", "highlander")["spec"];
@@ -227,6 +237,7 @@ fn rendered_from_the_page(folder: &str, values: &[&str]) -> Vec<Value> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn the_page_leads_from_the_operators_stanza_to_a_pod_that_starts_with_the_certificates_of_the_image()
  {
     let all = rendered_from_the_page("chart-page-values", &[]);
@@ -251,6 +262,7 @@ fn the_page_leads_from_the_operators_stanza_to_a_pod_that_starts_with_the_certif
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn a_value_that_would_stop_the_pod_fails_the_installation() {
     for (value, words) in [
         (
@@ -289,6 +301,7 @@ fn a_value_that_would_stop_the_pod_fails_the_installation() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn the_keys_of_each_stanza_in_the_manual_pass_the_chart_unchanged() {
     let pages = ["configuration", "endpoints", "managed-storages"]
         .map(|it| read(&format!("docs/{it}.md")))
@@ -305,6 +318,7 @@ fn the_keys_of_each_stanza_in_the_manual_pass_the_chart_unchanged() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn pods_get_their_place_priority_name_and_image() {
     let digest = format!("sha256:{}", "0".repeat(64));
     let all = rendered(&[
@@ -338,6 +352,7 @@ fn pods_get_their_place_priority_name_and_image() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn the_chart_knows_each_key_of_the_program_and_no_other() {
     let (_, text) = helm(&["template", "highlander"], &["config.none=1"]);
     let listed = text.split("There are: ").nth(1).and_then(|it| it.lines().next()).expect(&text);
@@ -352,6 +367,7 @@ fn the_chart_knows_each_key_of_the_program_and_no_other() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn the_operators_references_and_the_usual_values_of_charts_are_taken() {
     let stanza = json!([{
         "url": "https://a/w",
@@ -390,6 +406,7 @@ fn the_operators_references_and_the_usual_values_of_charts_are_taken() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn a_remote_under_config_replaces_the_default_endpoint() {
     let (is_good, text) = helm(&["template", "highlander"], &["config.remote=http://storage:1"]);
     assert!(is_good, "{text}");
@@ -398,6 +415,7 @@ fn a_remote_under_config_replaces_the_default_endpoint() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn a_value_that_does_not_exist_is_refused() {
     let (is_good, text) = helm(&["template", "highlander"], &["replcas=3"]);
     assert!(!is_good && text.contains("replcas"), "{text}");

@@ -73,6 +73,7 @@ fn each_row_has_panels_and_each_panel_a_place_and_a_question() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs promtool")]
 fn the_dashboard_asks_for_metrics_that_there_are_and_prometheus_understands_it() {
     let (asked, shown) = (asked(&dashboard()), shown());
     let all = asked.join("\n");

@@ -134,6 +134,7 @@ fn check(folder: &str, key: &str) -> (Option<i32>, String) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Debian's certificates")]
 fn the_program_takes_the_flags_and_the_configuration_of_a_pod() {
     let (code, output) = check("kubernetes-good", &key());
     assert_eq!(code, Some(0), "{output}");
@@ -142,11 +143,13 @@ fn the_program_takes_the_flags_and_the_configuration_of_a_pod() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs root")]
 fn the_program_starts_as_in_a_pod() {
     Pod::new(&manifests(), "kubernetes-start", &key()).start();
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Debian's certificates")]
 fn the_key_that_stands_there_is_refused() {
     let secret = one("Secret", "highlander-keys");
     let key = secret["stringData"]["keys"].as_str().expect("a text");

@@ -124,6 +124,7 @@ fn help_is_grouped_and_fits_a_terminal() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs bash")]
 fn bash_completes_flags_commands_and_acts() {
     let script = highlander(&["completions", "bash"]).1;
     for (typed, expected) in [
@@ -145,9 +146,10 @@ fn bash_completes_flags_commands_and_acts() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs groff")]
 fn groff_has_nothing_against_the_manual() {
     let page = root().join("dist/highlander.1");
     let output = Command::new("groff").args(["-man", "-ww", "-z"]).arg(page).output();
-    let output = output.expect("tests/run installs groff");
+    let output = output.expect("tests/install brings groff");
     assert!(output.status.success() && printed(&output).is_empty(), "{}", printed(&output));
 }

@@ -2,7 +2,7 @@
 //! alert is explained, and alerts and dashboard use only metrics that exist. The unit, the
 //! configurations, the manual and the pages fit the program. `package.rs` beside it installs them.
 //!
-//! `tests/run` installs prometheus, which brings promtool, systemd and groff; if one is missing the
+//! `tests/install` brings prometheus, which has promtool, systemd and groff; if one is missing the
 //! test fails.
 
 mod chart;
@@ -58,7 +58,7 @@ fn end_seconds() -> u64 {
 fn promtool(args: &[&str]) {
     let mut command = Command::new("promtool");
     let output = command.args(args).current_dir(Path::new(&root()).join("dist")).output();
-    let output = output.expect("tests/run installs prometheus, which brings promtool with it");
+    let output = output.expect("tests/install brings prometheus, which has promtool");
     assert!(output.status.success(), "{args:?}: {}", printed(&output));
 }
 
@@ -80,6 +80,7 @@ fn alerts(rules: &str) -> Vec<&str> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs promtool")]
 fn each_alert_fires_when_it_should_and_none_when_all_is_well() {
     promtool(&["check", "rules", "alerts.yml"]);
     promtool(&["test", "rules", "alerts_test.yml"]);
@@ -126,12 +127,11 @@ fn alerts_and_pages_name_metrics_that_there_are() {
         .map(|page| fs::read_to_string(page).expect("a page"));
     let rules = read("dist/alerts.yml") + &pages.collect::<String>();
     let asked = metrics(&rules);
-    // Parameters of the URL, the fuzz package and the name of the Debian package's file are no metrics.
+    // Parameters of the URL and the name of the Debian package's file are no metrics.
     let others = [
         "highlander_group",
         "highlander_source",
         "highlander_weight",
-        "highlander_fuzz",
         "highlander_",
         "highlander_VERSION_ARCH",
     ];

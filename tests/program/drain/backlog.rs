@@ -8,8 +8,9 @@ use highlander::wire::remote_write::{snappy, v1};
 
 use crate::append::append_of;
 use crate::drain::child::{Process, Task};
-use crate::drain::rig::{Place, Plan, Rig, now_ms, written};
+use crate::drain::rig::{Plan, Rig, now_ms, written};
 use crate::drain::sink::Sink;
+use crate::support::Folder;
 
 const SHARDS: u64 = 4;
 
@@ -29,6 +30,7 @@ fn body(shard: u64) -> Vec<u8> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn a_backlog_is_drained_in_little_memory() {
     let mb = std::env::var("DRAIN_BACKLOG_MB").ok().and_then(|it| it.parse().ok()).unwrap_or(60);
     let bodies: Vec<Vec<u8>> = (0..SHARDS).map(body).collect();
@@ -40,13 +42,14 @@ fn a_backlog_is_drained_in_little_memory() {
     };
     let nowhere: SocketAddr = "127.0.0.1:9".parse().expect("an address");
     for in_flight in [1, 4] {
-        let place = Place::new("backlog");
+        let folder = Folder::new();
         let plan = Plan { queue: "max_size: 20GiB", ..Plan::before(nowhere) };
-        let rig = Rig::start(&place.0, &plan);
+        let rig = Rig::start(folder.path(), &plan);
         rig.append_all((1..=count).map(request));
         rig.stop_at_once();
         let sink = Sink::dropping();
-        let task = Task { name: "drain", dir: &place.0, sink: sink.address, in_flight, from: &[] };
+        let task =
+            Task { name: "drain", dir: folder.path(), sink: sink.address, in_flight, from: &[] };
         let lines = Process::start(&task).end();
         let figures = |what: &str| -> [u64; 2] {
             let line = lines.iter().find_map(|line| line.split(what).nth(1));

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use crate::drain::child::{Process, Task};
 use crate::drain::order::{assert_in_order, time_of};
-use crate::drain::rig::{Place, Plan, Rig};
+use crate::drain::rig::{Plan, Rig};
 use crate::drain::sink::{Came, Id, NO_CONTENT, Sink, answer};
-use crate::support::PATIENCE;
+use crate::support::{Folder, PATIENCE};
 
 const ROUNDS: u64 = 10;
 const SHARDS: usize = 4;
@@ -44,9 +44,10 @@ fn without_late(came: &[Came]) -> (Vec<Id>, usize) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn after_each_kill_all_that_was_acknowledged_is_sent_and_in_order() {
     for in_flight in [1, 4] {
-        let place = Place::new("kill");
+        let folder = Folder::new();
         let sink = Sink::start(|id, before| {
             std::thread::sleep(time_of(id, before) / 2);
             if before % 29 == 28 { answer(503, "", "") } else { NO_CONTENT.to_vec() }
@@ -54,8 +55,13 @@ fn after_each_kill_all_that_was_acknowledged_is_sent_and_in_order() {
         let mut next = [1; SHARDS];
         let mut failures = 0;
         for round in 0..ROUNDS {
-            let task =
-                Task { name: "append", dir: &place.0, sink: sink.address, in_flight, from: &next };
+            let task = Task {
+                name: "append",
+                dir: folder.path(),
+                sink: sink.address,
+                in_flight,
+                from: &next,
+            };
             let process = Process::start(&task);
             let start = Instant::now();
             let mut lines = Vec::new();
@@ -75,7 +81,7 @@ fn after_each_kill_all_that_was_acknowledged_is_sent_and_in_order() {
         }
         assert_eq!(failures, 0);
         let queue = if in_flight == 1 { "sync: always" } else { "sync: always, max_in_flight: 4" };
-        let rig = Rig::start(&place.0, &Plan { queue, ..Plan::before(sink.address) });
+        let rig = Rig::start(folder.path(), &Plan { queue, ..Plan::before(sink.address) });
         rig.await_drained();
         rig.stop();
         let mut came = sink.ids();
@@ -104,12 +110,13 @@ fn after_each_kill_all_that_was_acknowledged_is_sent_and_in_order() {
 
 #[test]
 fn a_rejected_request_is_dropped_counted_and_logged_once() {
-    let place = Place::new("reject");
+    let folder = Folder::new();
     let sink = Sink::start(|(_, number), _| match number % 3 {
         0 => answer(400, "", &format!("out of\norder {}", "x".repeat(5000))),
         _ => answer(200, "Transfer-Encoding: chunked\r\nX: ", "0\r\n\r\n"),
     });
-    let task = Task { name: "reject", dir: &place.0, sink: sink.address, in_flight: 1, from: &[1] };
+    let task =
+        Task { name: "reject", dir: folder.path(), sink: sink.address, in_flight: 1, from: &[1] };
     let lines = Process::start(&task).end();
     assert!(lines.iter().any(|line| line.ends_with("sent 20 rejected 10")), "{lines:?}");
     let rejected: Vec<&String> =

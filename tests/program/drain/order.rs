@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use highlander::base::time::Millis;
 use highlander::runtime::metrics::Counter;
 
-use crate::drain::rig::{Place, Plan, Rig};
+use crate::drain::rig::{Plan, Rig};
 use crate::drain::sink::{Id, NO_CONTENT, Sink, answer};
-use crate::support::{PATIENCE, read_request, until};
+use crate::support::{Folder, PATIENCE, read_request, until};
 
 /// A delay that differs with each request and attempt.
 pub fn time_of(id: Id, before: usize) -> Duration {
@@ -32,7 +32,7 @@ pub fn assert_in_order(ids: &[Id]) {
 
 #[test]
 fn shards_go_side_by_side_and_each_keeps_its_order() {
-    let place = Place::new("shards");
+    let folder = Folder::new();
     let (under_way, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let (inside, seen) = (under_way.clone(), most.clone());
     let sink = Sink::start(move |id, before| {
@@ -45,7 +45,7 @@ fn shards_go_side_by_side_and_each_keeps_its_order() {
         }
     });
     let queue = "max_in_flight: 4, min_backoff: 5ms, max_backoff: 20ms";
-    let rig = Rig::start(&place.0, &Plan { queue, ..Plan::before(sink.address) });
+    let rig = Rig::start(folder.path(), &Plan { queue, ..Plan::before(sink.address) });
     let ids: Vec<Id> = (0..600).map(|number| (number % 6, number)).collect();
     rig.append(1, &ids, 50);
     rig.await_drained();
@@ -57,9 +57,10 @@ fn shards_go_side_by_side_and_each_keeps_its_order() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn fresh_data_does_not_wait_behind_the_backlog_where_the_endpoint_allows_it() {
     for (stanza, is_free) in [("out_of_order: allowed", true), ("out_of_order: refused", false)] {
-        let place = Place::new("fresh");
+        let folder = Folder::new();
         let is_up = Arc::new(AtomicBool::new(false));
         let inside = is_up.clone();
         let sink = Sink::start(move |_, _| {
@@ -69,7 +70,7 @@ fn fresh_data_does_not_wait_behind_the_backlog_where_the_endpoint_allows_it() {
             std::thread::sleep(Duration::from_millis(4));
             NO_CONTENT.to_vec()
         });
-        let rig = Rig::start(&place.0, &Plan { stanza, ..Plan::before(sink.address) });
+        let rig = Rig::start(folder.path(), &Plan { stanza, ..Plan::before(sink.address) });
         // The backlog is larger than the number of requests kept in memory.
         let backlog: Vec<Id> = (1..=500).map(|number| (1, number)).collect();
         rig.append(1, &backlog, 20_000);
@@ -97,9 +98,9 @@ fn fresh_data_does_not_wait_behind_the_backlog_where_the_endpoint_allows_it() {
 
 #[test]
 fn one_by_one_on_a_slow_disk_the_next_goes_when_the_mark_is_written() {
-    let place = Place::new("slow-mark");
+    let folder = Folder::new();
     let sink = Sink::start(|_, _| NO_CONTENT.to_vec());
-    let rig = Rig::start(&place.0, &Plan::before(sink.address));
+    let rig = Rig::start(folder.path(), &Plan::before(sink.address));
     let speed = &rig.queue.queue.speed;
     speed.measure(speed.now(), || std::thread::sleep(Duration::from_millis(20)));
     let ids: Vec<Id> = (0..600).map(|it| (1, it)).collect();
@@ -117,9 +118,9 @@ fn one_by_one_on_a_slow_disk_the_next_goes_when_the_mark_is_written() {
 
 #[test]
 fn requests_in_flight_at_the_shutdown_timeout_do_not_go_on() {
-    let place = Place::new("given-up");
+    let folder = Folder::new();
     let hangs = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let rig = Rig::start(&place.0, &Plan::before(hangs.local_addr().expect("it is bound")));
+    let rig = Rig::start(folder.path(), &Plan::before(hangs.local_addr().expect("it is bound")));
     rig.append(1, &[(1, 1)], 50);
     let (mut stream, _) = hangs.accept().expect("it connects");
     assert!(read_request(&mut stream, &mut Vec::new(), 0).is_some());

@@ -13,9 +13,9 @@ use highlander::runtime::metrics::Counter;
 use highlander::upstream::conn::EndpointId;
 
 use crate::authority::{Authority, Secure};
-use crate::drain::rig::{Place, Plan, Rig, append, written};
+use crate::drain::rig::{Plan, Rig, append, written};
 use crate::drain::sink::{Id, NO_CONTENT, Sink, answer, id_of};
-use crate::support::{until, unused_address};
+use crate::support::{Folder, until, unused_address};
 
 fn ids(range: std::ops::RangeInclusive<u64>) -> Vec<Id> {
     range.map(|number| (1, number)).collect()
@@ -23,10 +23,11 @@ fn ids(range: std::ops::RangeInclusive<u64>) -> Vec<Id> {
 
 #[test]
 fn after_an_outage_all_is_sent_once_and_in_order() {
-    for driver in [DriverChoice::Uring, DriverChoice::Epoll] {
-        let place = Place::new("outage");
+    for name in crate::support::DRIVERS {
+        let driver = if *name == "uring" { DriverChoice::Uring } else { DriverChoice::Epoll };
+        let folder = Folder::new();
         let address = unused_address();
-        let rig = Rig::start(&place.0, &Plan { driver, ..Plan::before(address) });
+        let rig = Rig::start(folder.path(), &Plan { driver, ..Plan::before(address) });
         rig.append(1, &ids(1..=200), 300);
         until("it is tried again", || rig.count(Counter::QueueRetried) > 2);
         until("it says since when", || rig.oldest().is_some());
@@ -46,12 +47,13 @@ fn after_an_outage_all_is_sent_once_and_in_order() {
 
 /// A sender without a request in memory has not caught up: the next one may be still to be read.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn a_queue_says_how_old_its_oldest_is_as_long_as_there_is_one() {
     const COUNT: u64 = 10_000;
     for queue in ["min_backoff: 20ms", "min_backoff: 20ms, max_in_flight: 50"] {
-        let place = Place::new("oldest");
+        let folder = Folder::new();
         let address = unused_address();
-        let rig = Rig::start(&place.0, &Plan { queue, ..Plan::before(address) });
+        let rig = Rig::start(folder.path(), &Plan { queue, ..Plan::before(address) });
         let came = append(1, (1, 1), 0).time.0 - 600_000;
         let old = |number| Append { time: UnixMillis(came), ..append(1, (1, number), 0) };
         rig.append_all((1..=COUNT).map(old));
@@ -74,14 +76,14 @@ fn a_queue_says_how_old_its_oldest_is_as_long_as_there_is_one() {
 
 #[test]
 fn a_failure_is_tried_again_and_nothing_overtakes_it() {
-    let place = Place::new("failure");
+    let folder = Folder::new();
     let sink = Sink::start(|_, before| match before {
         0..3 => answer(503, "", "not now"),
         3 => Vec::new(),
         4 => answer(302, "Location: /\r\n", ""),
         _ => NO_CONTENT.to_vec(),
     });
-    let rig = Rig::start(&place.0, &Plan::before(sink.address));
+    let rig = Rig::start(folder.path(), &Plan::before(sink.address));
     rig.append(1, &ids(1..=5), 0);
     rig.await_drained();
     assert_eq!(sink.ids(), [vec![(1, 1); 5], ids(1..=5)].concat());
@@ -95,12 +97,12 @@ fn a_failure_is_tried_again_and_nothing_overtakes_it() {
 
 #[test]
 fn the_endpoint_says_when_to_try_again() {
-    let place = Place::new("put-off");
+    let folder = Folder::new();
     let sink = Sink::start(|_, before| match before {
         0 => answer(429, "Retry-After: 1\r\n", "too much"),
         _ => NO_CONTENT.to_vec(),
     });
-    let rig = Rig::start(&place.0, &Plan::before(sink.address));
+    let rig = Rig::start(folder.path(), &Plan::before(sink.address));
     rig.append(1, &ids(1..=3), 0);
     rig.await_drained();
     assert_eq!(sink.ids(), [vec![(1, 1)], ids(1..=3)].concat());
@@ -115,19 +117,19 @@ fn the_endpoint_says_when_to_try_again() {
 fn a_requested_pause_does_not_hold_for_the_endpoint_that_replaces_the_old_one() {
     // The old endpoint asks for the pause before the change, or only after it.
     for answers_after in [Duration::ZERO, Duration::from_millis(500)] {
-        let place = Place::new("moved");
+        let folder = Folder::new();
         let old = Sink::start(move |_, _| {
             std::thread::sleep(answers_after);
             answer(503, "Retry-After: 300\r\n", "overloaded")
         });
         let new = Sink::taking(Duration::ZERO);
-        let rig = Rig::start(&place.0, &Plan::before(old.address));
+        let rig = Rig::start(folder.path(), &Plan::before(old.address));
         rig.append(1, &ids(1..=3), 0);
         old.await_count(1);
         if answers_after.is_zero() {
             until("it was refused", || rig.count(Counter::QueueRetried) == 1);
         }
-        rig.change(&place.0, &Plan::before(new.address));
+        rig.change(folder.path(), &Plan::before(new.address));
         rig.await_drained();
         assert_eq!((old.ids(), new.ids()), (ids(1..=1), ids(1..=3)));
         rig.stop();
@@ -136,16 +138,16 @@ fn a_requested_pause_does_not_hold_for_the_endpoint_that_replaces_the_old_one() 
 
 #[test]
 fn a_requested_pause_holds_if_only_the_credentials_of_the_endpoint_change() {
-    let place = Place::new("credentials");
+    let folder = Folder::new();
     let sink = Sink::start(|_, before| match before {
         0 => answer(429, "Retry-After: 2\r\n", "too much"),
         _ => NO_CONTENT.to_vec(),
     });
     let plan = Plan::before(sink.address);
-    let rig = Rig::start(&place.0, &plan);
+    let rig = Rig::start(folder.path(), &plan);
     rig.append(1, &ids(1..=2), 0);
     until("it was refused", || rig.count(Counter::QueueRetried) == 1);
-    rig.change(&place.0, &Plan { stanza: "authorization: {credentials: new}", ..plan });
+    rig.change(folder.path(), &Plan { stanza: "authorization: {credentials: new}", ..plan });
     rig.await_drained();
     let came = sink.came();
     assert!(came[1].at - came[0].at >= Duration::from_secs(2));
@@ -155,7 +157,7 @@ fn a_requested_pause_holds_if_only_the_credentials_of_the_endpoint_change() {
 
 #[test]
 fn an_endpoint_that_hangs_is_given_up_and_asked_again() {
-    let place = Place::new("hang");
+    let folder = Folder::new();
     let sink = Sink::start(|_, before| {
         if before == 0 {
             std::thread::sleep(Duration::from_secs(60));
@@ -163,7 +165,7 @@ fn an_endpoint_that_hangs_is_given_up_and_asked_again() {
         NO_CONTENT.to_vec()
     });
     let plan = Plan { stanza: "remote_timeout: 1s", ..Plan::before(sink.address) };
-    let rig = Rig::start(&place.0, &plan);
+    let rig = Rig::start(folder.path(), &plan);
     let start = Instant::now();
     rig.append(1, &ids(1..=3), 0);
     rig.await_drained();
@@ -174,9 +176,9 @@ fn an_endpoint_that_hangs_is_given_up_and_asked_again() {
 
 #[test]
 fn a_request_that_cannot_be_sent_does_not_hold_up_the_rest() {
-    let place = Place::new("unsendable");
+    let folder = Folder::new();
     let sink = Sink::taking(Duration::ZERO);
-    let rig = Rig::start(&place.0, &Plan::before(sink.address));
+    let rig = Rig::start(folder.path(), &Plan::before(sink.address));
     let mut odd = append(1, (1, 2), 0);
     let push = written("X-Id: 1/2\r\nno header\r\n", b"body");
     odd.request = push;
@@ -189,17 +191,17 @@ fn a_request_that_cannot_be_sent_does_not_hold_up_the_rest() {
 
 #[test]
 fn requests_in_flight_at_the_shutdown_are_waited_for_and_not_repeated() {
-    let place = Place::new("stop");
+    let folder = Folder::new();
     let sink = Sink::taking(Duration::from_millis(300));
-    let rig = Rig::start(&place.0, &Plan::before(sink.address));
+    let rig = Rig::start(folder.path(), &Plan::before(sink.address));
     rig.append(1, &ids(1..=4), 0);
     sink.await_count(2);
     rig.stop();
     assert_eq!(sink.ids(), ids(1..=2), "no more was begun");
-    let rig = Rig::start(&place.0, &Plan::before(sink.address));
+    let rig = Rig::start(folder.path(), &Plan::before(sink.address));
     sink.await_count(3);
     rig.stop_at_once();
-    let rig = Rig::start(&place.0, &Plan::before(sink.address));
+    let rig = Rig::start(folder.path(), &Plan::before(sink.address));
     rig.await_drained();
     assert_eq!(sink.ids(), [(1, 1), (1, 2), (1, 3), (1, 3), (1, 4)], "one was cut off");
     rig.stop();
@@ -207,7 +209,7 @@ fn requests_in_flight_at_the_shutdown_are_waited_for_and_not_repeated() {
 
 #[test]
 fn it_speaks_tls() {
-    let place = Place::new("tls");
+    let folder = Folder::new();
     let authority = Authority::new();
     let came: std::sync::Arc<Mutex<Vec<Id>>> = Default::default();
     let record = came.clone();
@@ -218,7 +220,8 @@ fn it_speaks_tls() {
     let url = format!("https://127.0.0.1:{}/x", secure.port());
     let ca_file = authority.ca_file().expect("there is one");
     let stanza = format!("tls_config: {{ca_file: '{ca_file}'}}").leak();
-    let rig = Rig::start(&place.0, &Plan { url, stanza, ..Plan::before(secure.endpoint.address) });
+    let rig =
+        Rig::start(folder.path(), &Plan { url, stanza, ..Plan::before(secure.endpoint.address) });
     rig.append(1, &ids(1..=20), 100_000);
     rig.await_drained();
     assert_eq!(*came.lock().expect("no panic"), ids(1..=20));
@@ -228,13 +231,13 @@ fn it_speaks_tls() {
 
 #[test]
 fn sources_are_distinguished() {
-    let place = Place::new("sources");
+    let folder = Folder::new();
     let sink = Sink::taking(Duration::from_millis(5));
     let plan = Plan {
         queue: "max_in_flight: 8, min_backoff: 20ms, max_backoff: 200ms",
         ..Plan::before(sink.address)
     };
-    let rig = Rig::start(&place.0, &plan);
+    let rig = Rig::start(folder.path(), &plan);
     // Each request has a shard of its own, so that only the source keeps them apart.
     let all = (1..=30).map(|number| append(number / 10, (number, number), 0));
     assert_eq!(append(3, (30, 30), 0).source, SourceKey(3));
@@ -250,10 +253,10 @@ fn sources_are_distinguished() {
 /// the new one with it, the new one would stand still.
 #[test]
 fn a_sender_that_ends_leaves_the_next_of_its_endpoint_on_its_core() {
-    let place = Place::new("two-of-one");
+    let folder = Folder::new();
     let plan = Plan { driver: DriverChoice::Auto, ..Plan::before(([127, 0, 0, 1], 1).into()) };
     let [(old, old_work, _), (new, new_work, _)] =
-        ["old", "new"].map(|dir| Rig::prepare(&place.0.join(dir), &plan));
+        ["old", "new"].map(|dir| Rig::prepare(&folder.path().join(dir), &plan));
     let result = driver::run(plan.driver, |kind| async move {
         let begin = |work: UnstartedSender| work.begin(kind).expect("a loop takes it");
         let (old, new) = (begin(old_work), begin(new_work));

@@ -74,6 +74,7 @@ impl TwoNodes {
 const WAIT: Duration = Duration::from_secs(20);
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_leader_that_is_cut_off_from_the_etcd_gives_the_lead_to_the_other() {
     let server = Server::start("cluster-cut");
     let two = TwoNodes::start(&server);
@@ -94,6 +95,7 @@ fn a_leader_that_is_cut_off_from_the_etcd_gives_the_lead_to_the_other() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn without_an_etcd_no_node_leads_and_nothing_is_sent() {
     let mut server = Server::start("cluster-dead");
     let two = TwoNodes::start(&server);
@@ -113,6 +115,7 @@ fn without_an_etcd_no_node_leads_and_nothing_is_sent() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_leader_that_stops_gives_its_lease_back_at_once() {
     let server = Server::start("cluster-stop");
     let mut two = TwoNodes::start(&server);
@@ -129,6 +132,7 @@ fn a_leader_that_stops_gives_its_lease_back_at_once() {
 const STILL: Millis = Millis(1_200);
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_node_that_stood_still_does_not_lead_on_a_lease_that_it_has_given_back() {
     let server = Server::start("stood-still");
     let (clock, config) = (Clock::start(), config(&[server.host()]));

@@ -1,6 +1,6 @@
 //! Leases from real etcds: one node holds a key, and never two at once.
 //!
-//! All nodes of a test share one clock, so that their promises can be compared. `tests/run`
+//! All nodes of a test share one clock, so that their promises can be compared. `tests/install`
 //! installs etcd and openssl; if one is missing the test fails.
 
 mod cluster;
@@ -17,6 +17,7 @@ use highlander::cluster::group_status::GroupKey;
 use highlander::cluster::io::etcd_client::{EtcdClient, EtcdLogin, EtcdTls};
 use highlander::cluster::io::etcd_thread::LeaseCommand;
 use highlander::runtime::clock::Clock;
+use rustix::process::Signal;
 
 use node::{Node, config, never_two};
 use relay::Relay;
@@ -29,6 +30,7 @@ fn seconds(seconds: f64) -> Duration {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn of_two_nodes_that_want_the_same_keys_each_key_goes_to_one() {
     let server = Server::start("same-keys");
     let clock = Clock::start();
@@ -59,6 +61,7 @@ fn of_two_nodes_that_want_the_same_keys_each_key_goes_to_one() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn holders_of_many_keys_are_read_in_pages() {
     let server = Server::start("pages");
     let others: Vec<GroupKey> =
@@ -79,6 +82,7 @@ fn holders_of_many_keys_are_read_in_pages() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_key_that_is_given_back_goes_to_the_other_at_once() {
     let server = Server::start("give-back");
     let clock = Clock::start();
@@ -101,6 +105,7 @@ fn a_key_that_is_given_back_goes_to_the_other_at_once() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_node_that_is_cut_off_is_followed_only_after_its_promise_has_ended() {
     let server = Server::start("cut-off");
     let relay = Relay::start(&server.host());
@@ -129,6 +134,7 @@ fn a_node_that_is_cut_off_is_followed_only_after_its_promise_has_ended() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn an_etcd_that_dies_prolongs_nothing_and_serves_again_once_it_is_back() {
     let mut server = Server::start("restart");
     let clock = Clock::start();
@@ -151,6 +157,7 @@ fn an_etcd_that_dies_prolongs_nothing_and_serves_again_once_it_is_back() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn an_etcd_that_hangs_for_longer_than_a_lease_makes_no_two_holders() {
     let server = Server::start("hang");
     let clock = Clock::start();
@@ -160,14 +167,14 @@ fn an_etcd_that_hangs_for_longer_than_a_lease_makes_no_two_holders() {
     a.wait("the key", |node| node.until(KEY).is_some());
     b.want(&[KEY]);
     b.wait("the holder", |node| node.knows(KEY));
-    server.signal("STOP");
+    server.signal(Signal::STOP);
     let hung = clock.now();
     a.wait("the loss of etcd", Node::is_unreachable);
     b.wait("the loss of etcd", Node::is_unreachable);
     sleep(Duration::from(LEASE_TTL) + seconds(1.0));
     a.take_in();
     assert!(a.until(KEY) <= Some(hung.after(LEASE_TTL)));
-    server.signal("CONT");
+    server.signal(Signal::CONT);
     a.wait("the way to etcd", |node| !node.is_unreachable());
     b.wait("the way to etcd", |node| !node.is_unreachable());
     let back = clock.now();
@@ -184,6 +191,7 @@ fn an_etcd_that_hangs_for_longer_than_a_lease_makes_no_two_holders() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn of_three_etcds_one_may_hang() {
     let servers = Server::start_cluster("three", 3);
     let clock = Clock::start();
@@ -195,7 +203,7 @@ fn of_three_etcds_one_may_hang() {
     b.want(&[KEY]);
     b.wait("the holder", |node| node.knows(KEY));
     // Both nodes ask this server first, whether it leads or not.
-    servers[0].signal("STOP");
+    servers[0].signal(Signal::STOP);
     let hung = clock.now();
     a.wait("a later promise", |node| node.until(KEY) > Some(hung.after(LEASE_TTL)));
     b.take_in();
@@ -204,6 +212,7 @@ fn of_three_etcds_one_may_hang() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_user_logs_in_and_again_when_its_token_is_not_known_any_more() {
     let mut server = Server::start("login");
     server.enable_login("lessee", "s3cret", "highlander/cluster/");
@@ -234,6 +243,7 @@ fn a_user_logs_in_and_again_when_its_token_is_not_known_any_more() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_user_is_no_fault_while_logins_are_off() {
     let server = Server::start("login-off");
     let mut with_login = config(&[server.host()]);
@@ -247,6 +257,7 @@ fn a_user_is_no_fault_while_logins_are_off() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_certificate_with_a_name_is_reported_as_refused_once_logins_are_on() {
     let (server, files) = Server::start_with_tls("named");
     let clock = Clock::start();
@@ -280,6 +291,7 @@ fn a_certificate_with_a_name_is_reported_as_refused_once_logins_are_on() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn tls_needs_the_right_authority_and_the_right_certificate() {
     let (server, files) = Server::start_with_tls("tls");
     let clock = Clock::start();

@@ -87,7 +87,7 @@ impl Server {
         self.host.clone()
     }
 
-    pub fn signal(&self, signal: &str) {
+    pub fn signal(&self, signal: rustix::process::Signal) {
         self.program.signal(signal);
     }
 
@@ -208,7 +208,7 @@ impl Certificates {
             .arg(self.certificate(name))
             .args(args)
             .output()
-            .expect("openssl: tests/run installs it");
+            .expect("openssl: tests/install brings it");
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         assert!(fs::metadata(self.key(name)).is_ok());
     }

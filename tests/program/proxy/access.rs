@@ -86,6 +86,7 @@ fn trusting(authority: &Authority, certificate: Option<(PathBuf, PathBuf)>) -> C
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn silent_and_slow_clients_keep_no_other_away() {
     let (authority, endpoint) = (Authority::new(), Endpoint::storage());
     authority.sign("admin.example").files(&authority);

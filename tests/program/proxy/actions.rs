@@ -73,6 +73,13 @@ fn await_seat(proxy: &Proxy, promoted: &str, pinned: bool) {
     });
 }
 
+/// Waits until the endpoint has five more samples of the source with this value.
+fn await_stored(endpoint: &Endpoint, value: f64) {
+    let count = || stored(endpoint).iter().filter(|it| it.1 == value).count();
+    let wanted = count() + 5;
+    until("the source is stored", || count() >= wanted);
+}
+
 #[test]
 fn a_pinned_source_takes_over_without_a_sample_lost_or_doubled() {
     let endpoint = Endpoint::storage();
@@ -81,7 +88,7 @@ fn a_pinned_source_takes_over_without_a_sample_lost_or_doubled() {
     await_seat(&proxy, "heavy", false);
     let light = Source::start(&proxy, "light", 5, 2.0);
     until("light is heard", || group(&proxy)["sources"].as_array().map(Vec::len) == Some(2));
-    thread::sleep(SCRAPE * 5);
+    await_stored(&endpoint, 1.0);
     let (status, answer) = post(&proxy, "/-/promote?source=light");
     assert_eq!(status, 409, "{answer}");
     assert!(answer["error"].as_str().is_some_and(|it| it.contains("pin 'light'")), "{answer}");
@@ -94,13 +101,13 @@ fn a_pinned_source_takes_over_without_a_sample_lost_or_doubled() {
     assert_eq!(state["sources"][1]["why_not"], Value::Null);
     assert_eq!(post(&proxy, "/-/pin?source=light").0, 200, "it is already");
     assert_eq!(post(&proxy, "/-/promote?source=heavy").0, 409, "a pin is not passed over");
-    thread::sleep(SCRAPE * 5);
+    await_stored(&endpoint, 2.0);
     assert_eq!(group(&proxy)["promoted"], "light", "the heavier one does not take it back");
     assert_eq!(post(&proxy, "/-/unpin").0, 202);
     // The weight promotes the source again, without an operator.
     await_seat(&proxy, "heavy", false);
     await_hand_overs(&proxy, 2);
-    thread::sleep(SCRAPE * 5);
+    await_stored(&endpoint, 1.0);
     // As before maintenance.
     let (status, answer) = post(&proxy, "/-/drain?source=heavy");
     assert_eq!(status, 202, "{answer}");
@@ -110,7 +117,7 @@ fn a_pinned_source_takes_over_without_a_sample_lost_or_doubled() {
     await_seat(&proxy, "light", true);
     assert_eq!(post(&proxy, "/-/drain?source=heavy").0, 200, "it is not promoted");
     await_hand_overs(&proxy, 3);
-    thread::sleep(SCRAPE * 5);
+    await_stored(&endpoint, 2.0);
     let (heavy, light) = (heavy.stop(), light.stop());
     let stored = stored(&endpoint);
     assert!(stored.windows(2).all(|two| two[0].0 < two[1].0), "in order, and none twice");
@@ -299,7 +306,7 @@ fn another_node_takes_the_lead_when_an_operator_wants_it_and_no_source_notices()
     let first = write("a", 5, Protocol::V1, now_ms() - 10_000, 1.0);
     assert_eq!(cluster::ask(&nodes[0], &first).status, 204);
     let source = Source::start(&nodes[0], "a", 5, 1.0);
-    thread::sleep(SCRAPE * 5);
+    await_stored(&endpoint, 1.0);
     let leads = |node: &Proxy| group(node)["lead"] == "us";
     // Moves the lead to the other node and back.
     for _ in 0..2 {
@@ -312,7 +319,7 @@ fn another_node_takes_the_lead_when_an_operator_wants_it_and_no_source_notices()
             thread::sleep(Duration::from_millis(20));
             leads(&nodes[other]) && !leads(&nodes[leader])
         });
-        thread::sleep(SCRAPE * 10);
+        await_stored(&endpoint, 1.0);
     }
     // The source was answered only with 204.
     let pushed = source.stop();

@@ -2,7 +2,6 @@
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use highlander::cli::Cli;
 use highlander::wire::remote_write::protocol::Protocol;
@@ -54,8 +53,7 @@ pub fn push_of(group: &str, tenant: &str, source: &str) -> Vec<u8> {
 pub fn promtool(metrics: &str) -> (bool, String) {
     let mut command = Command::new("promtool");
     command.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped());
-    let mut child =
-        command.spawn().expect("tests/run installs prometheus, which brings promtool with it");
+    let mut child = command.spawn().expect("tests/install brings prometheus, which has promtool");
     let mut stdin = child.stdin.take().expect("it is piped");
     stdin.write_all(metrics.as_bytes()).expect("it reads");
     drop(stdin);
@@ -64,6 +62,7 @@ pub fn promtool(metrics: &str) -> (bool, String) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs promtool")]
 fn metrics_report_what_was_done_and_promtool_finds_nothing_to_say() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin(&endpoint);
@@ -281,21 +280,23 @@ fn an_endpoint_that_answers_5xx_shows_though_its_answers_are_passed_on() {
 
 #[test]
 fn a_proxy_that_shuts_down_is_not_ready_but_healthy() {
-    // The endpoint answers after a while, and the shutdown waits for it.
-    let endpoint = Endpoint::start(|_| {
-        std::thread::sleep(Duration::from_secs(2));
+    // The endpoint answers when the test says so, and the shutdown waits for it.
+    let (release, released) = crossbeam::channel::bounded::<()>(0);
+    let endpoint = Endpoint::start(move |_| {
+        let _ = released.recv();
         b"HTTP/1.1 204 No Content\r\n\r\n".to_vec()
     });
     let proxy = with_admin(&endpoint);
     let (mut client, mut admin) = (proxy.connect(), admin(&proxy));
     client.send(&push(7, b"x"));
-    std::thread::sleep(Duration::from_millis(300));
+    until("the endpoint has the request", || endpoint.got().len() == 1);
     assert_eq!(get(&mut admin, "/-/ready").status, 200);
     let stopping = std::thread::spawn(move || proxy.running.stop());
-    std::thread::sleep(Duration::from_millis(300));
+    until("it is not ready", || get(&mut admin, "/-/ready").status != 200);
     let answer = get(&mut admin, "/-/ready");
     assert_eq!((answer.status, text(&answer).as_str()), (503, "it is about to end\n"));
     assert_eq!(get(&mut admin, "/-/healthy").status, 200);
+    drop(release);
     assert_eq!(client.answer().status, 204);
     stopping.join().expect("it ends");
 }
@@ -343,7 +344,6 @@ fn await_peer(peer: &str) {
     assert!(text(&get(&mut client, "/metrics")).contains("\nhighlander_cluster_settled 0\n"));
     let mut source = proxy.connect();
     source.send(&write("a", 9, Protocol::V1, now_ms(), 1.0));
-    std::thread::sleep(Duration::from_secs(2));
     until("it is ready", || get(&mut client, "/-/ready").status == 200);
     let metrics = text(&get(&mut client, "/metrics"));
     assert!(metrics.contains("\nhighlander_cluster_settled 1\n"));

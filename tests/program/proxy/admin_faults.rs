@@ -55,6 +55,7 @@ fn quick(cli: &mut highlander::cli::Cli) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_hand_over_that_does_not_end_is_named_and_the_node_is_not_ready_until_it_does() {
     let is_down = Arc::<AtomicBool>::default();
     let down = is_down.clone();
@@ -88,6 +89,7 @@ fn a_hand_over_that_does_not_end_is_named_and_the_node_is_not_ready_until_it_doe
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn sources_that_get_503_are_named_with_the_limit_that_they_met() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin_and(&endpoint, |cli| {
@@ -137,6 +139,7 @@ fn a_seat_that_changes_again_and_again_is_named_with_its_sources() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_pair_that_has_lost_one_half_says_so_until_that_is_back() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin_and(&endpoint, quick);

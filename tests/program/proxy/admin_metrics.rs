@@ -17,8 +17,8 @@ fn metrics_of(proxy: &Proxy) -> String {
 }
 
 /// The configuration of an endpoint with a queue in a folder of its own.
-fn queued(endpoint: &Endpoint, name: &str, folder: &std::path::Path) -> String {
-    let dir = folder.join(name);
+fn queued(endpoint: &Endpoint, name: &str, folder: &Folder) -> String {
+    let dir = folder.path().join(name);
     let lines = [
         format!("name: {name}"),
         "delivery: queued".to_owned(),
@@ -28,8 +28,9 @@ fn queued(endpoint: &Endpoint, name: &str, folder: &std::path::Path) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs promtool")]
 fn how_long_requests_took_is_seen_by_what_became_of_them() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::start(|got| {
             if got.body == b"gone" {
                 return Vec::new();
@@ -83,9 +84,9 @@ fn how_long_requests_took_is_seen_by_what_became_of_them() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs promtool")]
 fn answers_of_each_endpoint_are_counted_with_a_queue_and_without() {
-    let folder = std::env::temp_dir().join(format!("highlander-said-{}", std::process::id()));
-    let _ = std::fs::remove_dir_all(&folder);
+    let folder = Folder::new();
     let good = Endpoint::start(|_| {
         std::thread::sleep(Duration::from_millis(60));
         b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n".to_vec()
@@ -149,7 +150,6 @@ fn answers_of_each_endpoint_are_counted_with_a_queue_and_without() {
     let (succeeded, output) = promtool(&metrics);
     assert!(succeeded && output.is_empty(), "{output}");
     proxy.running.stop();
-    let _ = std::fs::remove_dir_all(&folder);
 }
 
 #[test]
@@ -188,6 +188,7 @@ fn metrics_show_why_a_source_was_promoted_and_how_much_a_hand_over_bridged() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs promtool")]
 fn a_thousand_groups_of_four_sources_are_shown_within_bounds() {
     const GROUPS: usize = 1000;
     let endpoint = Endpoint::storage();
@@ -249,6 +250,7 @@ fn the_leader_by_lease_and_the_relaying_nodes_are_shown() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn more_groups_than_are_usual_are_taken_and_shown() {
     // Ten thousand groups take a hundred times as long as a thousand: 20 s here.
     const GROUPS: usize = 3000;

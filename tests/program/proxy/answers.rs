@@ -23,7 +23,7 @@ fn asked(driver: &str, method: &str, version: &str, answer: &'static [u8]) -> (A
 
 #[test]
 fn answers_without_a_body_end_where_they_end() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let cases: [(&str, &[u8], u16); 5] = [
             ("HEAD", b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n", 200),
             ("HEAD", b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", 200),
@@ -41,7 +41,7 @@ fn answers_without_a_body_end_where_they_end() {
 
 #[test]
 fn interim_answers_are_skipped() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let bytes = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\n\
                       HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
         let (answer, stays) = asked(driver, "GET", "1.1", bytes);
@@ -51,7 +51,7 @@ fn interim_answers_are_skipped() {
 
 #[test]
 fn chunked_answers_pass_and_are_taken_apart_for_http_1_0() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let bytes = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n\
                       3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n";
         let (answer, stays) = asked(driver, "GET", "1.1", bytes);
@@ -64,7 +64,7 @@ fn chunked_answers_pass_and_are_taken_apart_for_http_1_0() {
 
 #[test]
 fn an_answer_that_ends_with_the_endpoints_connection_leaves_the_sources_open() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let long = body(300_000);
         let sent = long.clone();
         let endpoint = Endpoint::raw(move |mut stream, connection| {
@@ -91,7 +91,7 @@ fn an_answer_that_ends_with_the_endpoints_connection_leaves_the_sources_open() {
 
 #[test]
 fn long_answers_pass_piece_by_piece() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let long = body(5_000_000);
         let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", long.len());
         let bytes = [head.as_bytes(), &long].concat();
@@ -109,7 +109,7 @@ fn long_answers_pass_piece_by_piece() {
 
 #[test]
 fn surplus_bytes_are_not_taken_for_an_answer() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::start(|got| {
             let body = got.head.split(' ').nth(1).unwrap_or_default().to_owned();
             let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", body.len());
@@ -131,8 +131,9 @@ fn surplus_bytes_are_not_taken_for_an_answer() {
 
 #[test]
 fn late_surplus_bytes_are_not_taken_for_an_answer_either() {
-    on_both_drivers(|driver| {
-        let endpoint = Endpoint::raw(|mut stream, connection| {
+    on_each_driver(|driver| {
+        let (written, has_written) = crossbeam::channel::unbounded();
+        let endpoint = Endpoint::raw(move |mut stream, connection| {
             let mut unread = Vec::new();
             while let Some(got) = read_request(&mut stream, &mut unread, connection) {
                 let path = got.head.split(' ').nth(1).unwrap_or_default().to_owned();
@@ -140,6 +141,7 @@ fn late_surplus_bytes_are_not_taken_for_an_answer_either() {
                 let _ = stream.write_all(format!("{head}{path}").as_bytes());
                 std::thread::sleep(std::time::Duration::from_millis(20));
                 let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nforged");
+                let _ = written.send(());
             }
         });
         let proxy = Proxy::start(driver, endpoint.address);
@@ -147,7 +149,7 @@ fn late_surplus_bytes_are_not_taken_for_an_answer_either() {
         for number in 0..5 {
             client.send(format!("GET /{number} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes());
             assert_eq!(client.answer_to("GET").body, format!("/{number}").into_bytes());
-            std::thread::sleep(std::time::Duration::from_millis(60));
+            has_written.recv_timeout(PATIENCE).expect("the endpoint has written more");
         }
     });
 }

@@ -54,7 +54,7 @@ fn forwarded(lines: &[&str], body: &str) -> Vec<u8> {
 
 #[test]
 fn two_clients_behind_one_balancer_are_two_sources_by_either_version_of_the_proxy_protocol() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         for version in [1, 2] {
             let endpoint = Endpoint::storage();
             let proxy = trusting(driver, &endpoint);
@@ -79,7 +79,7 @@ fn two_clients_behind_one_balancer_are_two_sources_by_either_version_of_the_prox
 
 #[test]
 fn a_header_may_come_in_pieces_with_a_request_right_behind_it() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = trusting(driver, &endpoint);
         for header in [line("192.0.2.7", 1), block([192, 0, 2, 7], 1)] {
@@ -99,7 +99,7 @@ fn a_header_may_come_in_pieces_with_a_request_right_behind_it() {
 
 #[test]
 fn a_client_that_its_proxy_could_not_name_does_not_name_itself() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = trusting(driver, &endpoint);
         let unnamed = [&b"PROXY UNKNOWN\r\n"[..], b"\r\n\r\n\0\r\nQUIT\n\x21\x00\0\0"];
@@ -118,7 +118,7 @@ fn a_client_that_its_proxy_could_not_name_does_not_name_itself() {
 
 #[test]
 fn a_trusted_proxy_may_say_nothing_or_speak_for_itself() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = trusting(driver, &endpoint);
         let local = b"\r\n\r\n\0\r\nQUIT\n\x20\x00\0\0";
@@ -133,7 +133,7 @@ fn a_trusted_proxy_may_say_nothing_or_speak_for_itself() {
 
 #[test]
 fn a_proxy_header_of_an_untrusted_client_is_a_malformed_request() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let trusting = trusting(driver, &endpoint);
         let plain = Proxy::start(driver, endpoint.address);
@@ -153,7 +153,7 @@ fn a_proxy_header_of_an_untrusted_client_is_a_malformed_request() {
 
 #[test]
 fn a_malformed_header_of_a_trusted_proxy_is_refused_closed_and_counted() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = trusting(driver, &endpoint);
         let headers: [&[u8]; 3] = [
@@ -178,7 +178,7 @@ fn a_malformed_header_of_a_trusted_proxy_is_refused_closed_and_counted() {
 
 #[test]
 fn on_a_pooled_connection_each_request_is_from_whom_it_says() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = trusting(driver, &endpoint);
         let mut pooled = connect_from(BALANCER, proxy.address);
@@ -209,7 +209,7 @@ fn on_a_pooled_connection_each_request_is_from_whom_it_says() {
 
 #[test]
 fn an_untrusted_client_cannot_name_another_client() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = trusting(driver, &endpoint);
         let mut client = proxy.connect();
@@ -244,7 +244,7 @@ fn a_rule_gives_weight_and_group_by_name_and_by_address() {
          - {match: {source: b}, weight: 70}\n\
          - {match: {ip: 127.0.0.3/32}, weight: 60}\n",
     );
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| cli.config = Some(file.clone()));
         let named = |name: &str, weight: u64, body: &str| {
@@ -274,7 +274,7 @@ fn a_rule_gives_weight_and_group_by_name_and_by_address() {
 #[test]
 fn a_rule_sees_the_client_behind_a_trusted_proxy() {
     let file = rules("behind.yml", "sources: [{match: {ip: 192.0.2.0/24}, weight: 5}]\n");
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.config = Some(file.clone());
@@ -291,7 +291,7 @@ fn a_rule_sees_the_client_behind_a_trusted_proxy() {
 
 #[test]
 fn a_weight_that_is_not_trusted_makes_nobody_heavier_and_no_two_sources() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.trust_weight = Some("false".into());
@@ -311,7 +311,7 @@ fn a_weight_that_is_not_trusted_makes_nobody_heavier_and_no_two_sources() {
 
 #[test]
 fn rules_that_are_read_again_count_for_the_connections_that_are_there() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let with = |rules: &str| remote_write(&[("a", &endpoint, "", &[])]) + rules;
         let heavy = |name: &str| {

@@ -52,19 +52,22 @@ impl Pair {
 
     /// Both send their rounds up to `end` in order, and try again after a refusal.
     fn catch_up(&mut self, mut next: [i64; 2], end: i64) {
-        until("both have caught up", || {
-            for replica in [A, B] {
-                while next[replica] < end && self.push(replica, next[replica]) == 204 {
-                    next[replica] += 1;
-                    // The responses to `a` may be delayed, and a real standby does not wait for those.
-                    if replica == A {
-                        break;
+        while next != [end; 2] {
+            let before = next;
+            until("one of them gets on", || {
+                for replica in [A, B] {
+                    while next[replica] < end && self.push(replica, next[replica]) == 204 {
+                        next[replica] += 1;
+                        // The responses to `a` may be delayed, and a real standby does not wait for those.
+                        if replica == A {
+                            break;
+                        }
                     }
                 }
-            }
-            std::thread::sleep(Duration::from_millis(5));
-            next == [end; 2]
-        });
+                std::thread::sleep(Duration::from_millis(5));
+                next != before
+            });
+        }
     }
 
     /// Waits for the round before `end`. Each series has each round then, of one replica.
@@ -105,6 +108,7 @@ fn rig(storage: &Storage, change: impl FnOnce(&mut Cli)) -> Rig {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn a_standby_is_acknowledged_for_one_window_and_fills_what_the_restarted_promoted_source_has_lost()
 {
     for (memory, held) in [("512MiB", 120..=122), ("256KiB", 10..=60)] {

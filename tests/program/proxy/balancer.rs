@@ -1,7 +1,7 @@
 //! An haproxy before the proxy, as an operator has one. It names its clients in each supported way,
 //! and two clients behind it are two sources.
 //!
-//! `tests/run` installs haproxy; without it the test fails.
+//! `tests/install` brings haproxy; without it the test fails.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -34,13 +34,14 @@ impl Balancer {
         fs::write(&file, config).expect("a new file");
         let mut command = Command::new("/usr/sbin/haproxy");
         command.args(["-db", "-f"]).arg(file).stdout(Stdio::null()).stderr(Stdio::null());
-        let child = command.spawn().expect("tests/run installs haproxy");
+        let child = command.spawn().expect("tests/install brings haproxy");
         until("it listens", || TcpStream::connect(address).is_ok());
         (Balancer(child), address)
     }
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs haproxy")]
 fn behind_an_haproxy_two_clients_are_two_sources() {
     let ways = [
         ("line", "mode tcp", "send-proxy"),
@@ -49,7 +50,7 @@ fn behind_an_haproxy_two_clients_are_two_sources() {
         ("forwarded", "mode http\n  option forwardfor\n  http-reuse always", ""),
         ("both", "mode http\n  option forwardfor\n  http-reuse always", "send-proxy-v2"),
     ];
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         for (name, section, server) in ways {
             let endpoint = Endpoint::storage();
             let proxy = Proxy::with(driver, endpoint.address, |cli| {
@@ -69,6 +70,7 @@ fn behind_an_haproxy_two_clients_are_two_sources() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs haproxy")]
 fn behind_an_haproxy_that_is_not_trusted_they_are_one() {
     let endpoint = Endpoint::storage();
     let proxy = Proxy::start("epoll", endpoint.address);

@@ -13,7 +13,7 @@ use crate::support::*;
 
 #[test]
 fn connections_beyond_the_limit_are_answered_503_and_others_are_not_disturbed() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy =
             Proxy::with(driver, endpoint.address, |cli| cli.max_connections = Some("3".into()));
@@ -35,7 +35,7 @@ fn connections_beyond_the_limit_are_answered_503_and_others_are_not_disturbed() 
 
 #[test]
 fn eight_connections_are_never_spread_worse_than_five_to_three() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         for round in 0..200 {
@@ -50,8 +50,9 @@ fn eight_connections_are_never_spread_worse_than_five_to_three() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn more_groups_or_sources_than_there_may_be_are_refused_and_counted() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         for limits in [None, Some((5, 3))] {
             let proxy = Proxy::with(driver, endpoint.address, |cli| {
@@ -87,8 +88,9 @@ fn more_groups_or_sources_than_there_may_be_are_refused_and_counted() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn groups_without_sources_make_room_again() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.health_tick = Some("100ms".into());
@@ -110,7 +112,7 @@ fn groups_without_sources_make_room_again() {
 
 #[test]
 fn one_connection_after_the_other_is_no_crowd_of_sources() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.source_identity = Some("connection".into());
@@ -127,7 +129,7 @@ fn one_connection_after_the_other_is_no_crowd_of_sources() {
 
 #[test]
 fn a_client_that_sends_without_end_after_a_refusal_is_cut_off() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let mut endless = proxy.connect();
@@ -142,7 +144,7 @@ fn a_client_that_sends_without_end_after_a_refusal_is_cut_off() {
 
 #[test]
 fn a_client_that_sends_without_end_does_not_have_the_core_for_itself() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| cli.cores = Some("1".into()));
         let mut good = proxy.connect();
@@ -167,7 +169,7 @@ fn a_client_that_sends_without_end_does_not_have_the_core_for_itself() {
 
 #[test]
 fn requests_in_flight_are_finished_before_the_end_and_idle_connections_close_at_once() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let may_answer = Arc::new(AtomicBool::new(false));
         let waited_for = may_answer.clone();
         let endpoint = Endpoint::raw(move |mut stream, connection| {
@@ -203,7 +205,7 @@ fn requests_in_flight_are_finished_before_the_end_and_idle_connections_close_at_
 
 #[test]
 fn the_shutdown_does_not_wait_longer_than_its_timeout() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::raw(|mut stream, _| {
             let _ = stream.read(&mut [0; 10]);
             std::thread::sleep(2 * PATIENCE);

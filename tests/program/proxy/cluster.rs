@@ -87,7 +87,7 @@ pub fn ask(node: &Proxy, request: &[u8]) -> Answer {
 
 #[test]
 fn one_node_leads_and_the_other_relays_to_it_what_comes_to_it() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let ports = ports(2);
         let nodes = [0, 1].map(|place| start(driver, endpoint.address, &ports, place));
@@ -123,7 +123,7 @@ fn one_node_leads_and_the_other_relays_to_it_what_comes_to_it() {
 
 #[test]
 fn when_the_leader_goes_the_other_takes_over_and_the_promoted_source_stays() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let ports = ports(2);
         let nodes = [0, 1].map(|place| start(driver, endpoint.address, &ports, place));
@@ -280,6 +280,7 @@ fn a_datagram_that_comes_again_or_from_elsewhere_changes_nothing() {
 const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn a_flood_of_datagrams_does_not_change_who_leads() {
     let endpoint = Endpoint::storage();
     let ports = ports(2);
@@ -412,10 +413,9 @@ fn a_forged_relay_token_makes_no_client_another_source() {
     assert_eq!(stored(&endpoint), [(at, 1.0), (at + 1000, 3.0)]);
     // A token expires, even on a connection where it has been accepted.
     let mut connection = node.connect();
-    let old = sealed("highlander", UnixMillis(now_ms()).before(Millis(58_500)));
+    let old = sealed("highlander", UnixMillis(now_ms()).before(Millis(55_000)));
     assert_eq!(connection.ask(&with(&old, 3.0)).status, 204);
-    std::thread::sleep(std::time::Duration::from_secs(2));
-    assert_eq!(connection.ask(&with(&old, 3.0)).status, 503);
+    until("the token expires", || connection.ask(&with(&old, 3.0)).status == 503);
     node.running.stop();
 }
 
@@ -533,6 +533,7 @@ fn after_a_leader_that_heard_nobody_the_standby_fills_the_hole_of_the_promoted_s
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_node_without_sources_after_its_start_does_not_lead_a_group_that_another_leads() {
     let endpoint = Endpoint::storage();
     let ports = ports(2);

@@ -44,6 +44,7 @@ fn patient(cli: &mut Cli) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs promtool")]
 fn refused_samples_are_listed_with_group_times_number_message_and_examples() {
     let cases = [
         (Way::Direct, "series", 400, "rejected"),
@@ -125,7 +126,7 @@ fn samples_that_are_throttled_just_before_a_stop_are_listed_after_the_restart() 
     let start = || {
         Rig::with(&storage, Way::Direct, Folder::new(), "", |cli| {
             (cli.health_expiry, cli.hold_window) = (Some("1s".into()), Some("3s".into()));
-            cli.hold_dir = Some(hold_dir.0.display().to_string());
+            cli.hold_dir = Some(hold_dir.path().display().to_string());
         })
     };
     let rig = start();
@@ -140,7 +141,7 @@ fn a_silence_is_never_all_well_and_is_remembered_over_a_restart() {
     let start = || {
         with_admin_and(&endpoint, |cli| {
             (cli.health_tick, cli.health_expiry) = (Some("200ms".into()), Some("1s".into()));
-            cli.hold_dir = Some(folder.0.display().to_string());
+            cli.hold_dir = Some(folder.path().display().to_string());
         })
     };
     let (proxy, push) = (start(), || request("a", 1, "", &scrape(&["one"], now_ms())));
@@ -367,6 +368,7 @@ fn a_source_that_gets_429_is_not_said_to_get_5xx() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn senders_to_two_databases_or_workspaces_are_not_merged_unseen() {
     for (urls, sources, part) in [
         (["/write?db=a&", "/write?db=b&"], ["a", "b"], "sources 'a' and 'b' differ in 'db'"),

@@ -22,7 +22,7 @@ fn pair(driver: &str, endpoint: &Endpoint) -> [Proxy; 2] {
 
 #[test]
 fn the_next_leader_sends_what_the_last_one_held_if_the_promoted_source_is_gone_too() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (endpoint, start) = (Endpoint::storage(), now_ms() - 10_000);
         let [leader, other] = pair(driver, &endpoint);
         // Requests without samples: the nodes hear of each other within a second.

@@ -48,7 +48,7 @@ fn patient(cli: &mut Cli) {
 }
 
 fn files_set_aside(folder: &Folder) -> usize {
-    let files = std::fs::read_dir(&folder.0).expect("it is ours").flatten();
+    let files = std::fs::read_dir(folder.path()).expect("it is ours").flatten();
     files.filter(|file| file.file_name().to_string_lossy().ends_with(".aside")).count()
 }
 
@@ -145,6 +145,7 @@ impl Pair {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_standby_fills_in_for_a_denied_source_whose_samples_are_held() {
     let tokens = Tokens::default();
     tokens.set(&["Bearer good"]);
@@ -198,6 +199,7 @@ fn the_last_sample_of_a_round_outlasts_a_time_in_which_all_replicas_are_denied()
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn the_credentials_of_another_source_tenant_or_user_are_never_lent() {
     // The users `one` and `two`.
     let [one, two] = ["Basic b25lOnB3", "Basic dHdvOnB3"];
@@ -227,6 +229,7 @@ fn the_credentials_of_another_source_tenant_or_user_are_never_lent() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_denied_source_holds_up_no_other_and_its_data_arrives_in_order_after_a_restart() {
     let tokens = Tokens::default();
     tokens.set(&["Bearer good", "Bearer mended"]);
@@ -270,6 +273,7 @@ fn small_queue(storage: &Storage, on_full: &str) -> (Rig, impl Fn(i64) -> Vec<u8
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_denied_source_gets_503_at_half_of_the_queue_and_the_others_keep_the_rest() {
     let tokens = Tokens::default();
     tokens.set(&["Bearer good"]);
@@ -293,6 +297,7 @@ fn a_denied_source_gets_503_at_half_of_the_queue_and_the_others_keep_the_rest() 
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn with_drop_oldest_a_denied_source_loses_its_own_oldest_requests_only() {
     let tokens = Tokens::default();
     tokens.set(&["Bearer good"]);
@@ -314,13 +319,14 @@ fn with_drop_oldest_a_denied_source_loses_its_own_oldest_requests_only() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_request_that_is_set_aside_outlives_the_rest_of_its_queue_and_stays_the_first() {
     let tokens = Tokens::default();
     tokens.set(&["Bearer good"]);
     let storage = tokens.storage();
     let folder = small_queue(&storage, "refuse").0.stop();
     // A power cut takes the files that were not synced.
-    for file in std::fs::read_dir(&folder.0).expect("it is ours").flatten() {
+    for file in std::fs::read_dir(folder.path()).expect("it is ours").flatten() {
         if !file.file_name().to_string_lossy().ends_with(".aside") {
             std::fs::remove_file(file.path()).expect("it is ours");
         }
@@ -334,6 +340,7 @@ fn a_request_that_is_set_aside_outlives_the_rest_of_its_queue_and_stays_the_firs
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_denied_source_that_holds_up_nobody_keeps_the_whole_queue() {
     let (storage, is_well) = until_well(|_| Verdict::refuse(404, "no route"));
     let rig = start(&storage, Folder::new());
@@ -346,6 +353,7 @@ fn a_denied_source_that_holds_up_nobody_keeps_the_whole_queue() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_failover_goes_on_when_the_old_source_has_no_room_left_beside_the_queue() {
     let tokens = Tokens::default();
     tokens.set(&["Bearer good"]);
@@ -361,6 +369,7 @@ fn a_failover_goes_on_when_the_old_source_has_no_room_left_beside_the_queue() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn an_operator_skips_one_or_all_requests_of_a_source_that_is_set_aside() {
     let tokens = Tokens::default();
     tokens.set(&["Bearer good"]);

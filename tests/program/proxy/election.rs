@@ -12,7 +12,7 @@ fn bodies(endpoint: &Endpoint) -> Vec<String> {
 
 #[test]
 fn only_the_promoted_sources_data_goes_out_and_the_heavier_one_takes_over() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let (mut light, mut heavy) = (proxy.connect(), proxy.connect());
@@ -58,7 +58,7 @@ fn of_two_tenants_behind_one_url_each_is_stored() {
 
 #[test]
 fn a_prometheus_with_fifty_shards_is_one_source() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let mut shards: Vec<Client> = (0..50).map(|_| proxy.connect()).collect();
@@ -74,7 +74,7 @@ fn a_prometheus_with_fifty_shards_is_one_source() {
 
 #[test]
 fn with_identity_by_connection_one_connection_is_one_source() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.source_identity = Some("connection".into());
@@ -90,7 +90,7 @@ fn with_identity_by_connection_one_connection_is_one_source() {
 
 #[test]
 fn sources_are_distinguished_by_name_and_each_group_promotes_its_own() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let mut client = proxy.connect();
@@ -117,7 +117,7 @@ fn sources_are_distinguished_by_name_and_each_group_promotes_its_own() {
 
 #[test]
 fn a_weight_that_is_no_number_counts_as_zero_and_is_counted() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let mut odd = proxy.connect();
@@ -132,7 +132,7 @@ fn a_weight_that_is_no_number_counts_as_zero_and_is_counted() {
 
 #[test]
 fn half_a_request_promotes_no_source() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let mut good = proxy.connect();
@@ -149,7 +149,7 @@ fn half_a_request_promotes_no_source() {
 
 #[test]
 fn a_lost_source_is_replaced_by_the_live_standby_of_highest_weight_without_waiting_for_its_push() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.health_tick = Some("100ms".into());
@@ -171,7 +171,7 @@ fn a_lost_source_is_replaced_by_the_live_standby_of_highest_weight_without_waiti
 
 #[test]
 fn an_idle_source_with_an_open_connection_is_not_lost() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.health_tick = Some("50ms".into());
@@ -190,7 +190,7 @@ fn an_idle_source_with_an_open_connection_is_not_lost() {
 
 #[test]
 fn idle_is_not_dead_where_a_balancer_sends_for_two_sources_on_one_connection() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.health_tick = Some("100ms".into());
@@ -218,7 +218,7 @@ fn a_source_behind_a_proxy_that_closes_each_connection_keeps_its_place() {
              Content-Length: {length}\r\n\r\n{body}"
         )
     };
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         for version in ["1.0", "1.1"] {
             let endpoint = Endpoint::storage();
             let proxy = Proxy::with(driver, endpoint.address, |cli| {

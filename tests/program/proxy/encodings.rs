@@ -69,7 +69,7 @@ fn taken(endpoint: &Endpoint) -> Vec<(i64, f64)> {
 
 #[test]
 fn a_standbys_zstd_is_held_filtered_and_sent_on_and_the_promoted_ones_goes_byte_for_byte() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, quick);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
@@ -102,7 +102,7 @@ fn a_standbys_zstd_is_held_filtered_and_sent_on_and_the_promoted_ones_goes_byte_
 
 #[test]
 fn an_endpoint_without_zstd_gets_snappy_and_the_source_does_not_notice() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         for status in [400, 415] {
             let endpoint = without_zstd(status);
             let proxy = Proxy::start(driver, endpoint.address);
@@ -131,7 +131,7 @@ fn an_endpoint_without_zstd_gets_snappy_and_the_source_does_not_notice() {
 #[test]
 fn a_400_about_the_samples_makes_no_endpoint_one_without_zstd() {
     static STATUS: AtomicUsize = AtomicUsize::new(400);
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         STATUS.store(400, Ordering::Relaxed);
         let endpoint = crate::proxy::fan::saying(&STATUS);
         let proxy = Proxy::start(driver, endpoint.address);
@@ -147,10 +147,10 @@ fn a_400_about_the_samples_makes_no_endpoint_one_without_zstd() {
 
 #[test]
 fn of_several_endpoints_each_gets_what_it_takes_once_directly_and_from_its_queue() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let folder = Folder::new();
         let (with, without) = (Endpoint::storage(), [without_zstd(415), without_zstd(400)]);
-        let queue = format!("queue: {{dir: '{}'}}", folder.0.join("queue").display());
+        let queue = format!("queue: {{dir: '{}'}}", folder.path().join("queue").display());
         let stanzas = [
             stanza(&with, "/own", &["name: with"]),
             stanza(&without[0], "/own", &["name: without"]),
@@ -185,7 +185,7 @@ fn of_several_endpoints_each_gets_what_it_takes_once_directly_and_from_its_queue
 
 #[test]
 fn remote_write_without_a_type_is_held_and_a_remote_read_is_not() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
@@ -230,7 +230,7 @@ fn a_standby_that_sends_nothing_but_bodies_loses_none() {
 fn remote_write_that_nobody_here_can_read_is_refused_where_it_would_be_lost() {
     let gzip = "Content-Type: application/x-protobuf\r\nContent-Encoding: gzip\r\n\
                 X-Prometheus-Remote-Write-Version: 0.1.0\r\n";
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (one, other) = (Endpoint::storage(), Endpoint::storage());
         let proxy = Proxy::start(driver, one.address);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
@@ -255,7 +255,7 @@ fn remote_write_that_nobody_here_can_read_is_refused_where_it_would_be_lost() {
 
 #[test]
 fn a_node_relays_zstd_as_it_came() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let ports = ports(2);
         let nodes = [0, 1].map(|place| Proxy::with(driver, endpoint.address, node(&ports, place)));
@@ -327,7 +327,7 @@ pub fn lead(port: u16, peer: u16, listen: SocketAddr, state: &AtomicUsize) {
 
 #[test]
 fn a_leader_of_an_earlier_release_gets_snappy_from_a_node_that_relays_to_it() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let earlier = Endpoint::start(|got| match got.head.contains("\r\nExpect: ") {
             true => b"HTTP/1.1 417 Expectation Failed\r\nContent-Length: 0\r\n\r\n".to_vec(),
             false => b"HTTP/1.1 204 No Content\r\n\r\n".to_vec(),

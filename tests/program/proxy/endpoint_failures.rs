@@ -2,7 +2,6 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -13,7 +12,7 @@ use crate::support::*;
 
 #[test]
 fn an_endpoint_that_refuses_is_a_502_and_is_found_again() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let address = unused_address();
         let proxy = Proxy::start(driver, address);
         let mut client = proxy.connect();
@@ -37,7 +36,7 @@ fn an_endpoint_that_refuses_is_a_502_and_is_found_again() {
 
 #[test]
 fn an_endpoint_that_hangs_is_a_504_and_the_next_request_is_not_confused() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::raw(|mut stream, connection| {
             let got = read_request(&mut stream, &mut Vec::new(), connection).expect("a request");
             if connection == 0 {
@@ -61,7 +60,7 @@ fn an_endpoint_that_hangs_is_a_504_and_the_next_request_is_not_confused() {
 
 #[test]
 fn an_endpoint_that_takes_no_connection_is_a_504() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         socket.bind(&any.into()).and_then(|()| socket.listen(0)).expect("a free port");
@@ -78,7 +77,7 @@ fn an_endpoint_that_takes_no_connection_is_a_504() {
 /// If the ticker waited for the disk, no core would have timeouts any more.
 #[test]
 fn a_state_file_whose_disk_hangs_does_not_hold_up_the_proxy() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::raw(|mut stream, connection| {
             let got = read_request(&mut stream, &mut Vec::new(), connection).expect("a request");
             match got.body.as_slice() {
@@ -88,10 +87,9 @@ fn a_state_file_whose_disk_hangs_does_not_hold_up_the_proxy() {
         });
         let folder = Folder::new();
         // An open for writing waits for a reader, and there is none.
-        let made = Command::new("mkfifo").arg(folder.0.join("state.new")).status();
-        assert!(made.is_ok_and(|status| status.success()));
+        make_fifo(&folder.path().join("state.new"));
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
-            cli.state = Some(folder.0.join("state").display().to_string());
+            cli.state = Some(folder.path().join("state").display().to_string());
             cli.health_tick = Some("100ms".into());
             cli.remote_timeout = Some("1s".into());
         });
@@ -107,7 +105,7 @@ fn a_state_file_whose_disk_hangs_does_not_hold_up_the_proxy() {
 
 #[test]
 fn an_endpoint_that_does_not_read_is_a_504_too() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::raw(|stream, _| {
             std::thread::sleep(Duration::from_secs(5));
             drop(stream);
@@ -127,7 +125,7 @@ fn an_endpoint_that_does_not_read_is_a_504_too() {
 
 #[test]
 fn an_endpoint_that_says_continue_without_end_and_reads_nothing_does_not_hold_up_the_core() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::raw(|mut stream, connection| {
             if connection == 0 {
                 let interim = b"HTTP/1.1 100 Continue\r\n\r\n".repeat(400);
@@ -169,7 +167,7 @@ fn closes_at_the_second(last: &'static [u8]) -> Endpoint {
 
 #[test]
 fn a_connection_that_dies_in_the_head_of_an_answer_is_not_tried_again() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = closes_at_the_second(b"HTTP/1.1 204 No Con");
         let proxy = Proxy::start(driver, endpoint.address);
         let mut client = proxy.connect();
@@ -181,7 +179,7 @@ fn a_connection_that_dies_in_the_head_of_an_answer_is_not_tried_again() {
 
 #[test]
 fn a_reused_connection_that_dies_is_tried_once_more_on_a_fresh_one() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = closes_at_the_second(b"");
         let proxy = Proxy::start(driver, endpoint.address);
         let mut client = proxy.connect();
@@ -195,7 +193,7 @@ fn a_reused_connection_that_dies_is_tried_once_more_on_a_fresh_one() {
 
 #[test]
 fn a_fresh_connection_that_dies_is_a_502_and_not_tried_for_ever() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let tries = std::sync::Arc::new(AtomicUsize::new(0));
         let counted = tries.clone();
         let endpoint = Endpoint::raw(move |mut stream, connection| {
@@ -210,7 +208,7 @@ fn a_fresh_connection_that_dies_is_a_502_and_not_tried_for_ever() {
 
 #[test]
 fn bytes_that_are_no_answer_are_a_502() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let cases: [&[u8]; 6] = [
             b"220 mail.example.org ESMTP\r\n",
             b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 1\r\n\r\na",
@@ -233,7 +231,7 @@ fn bytes_that_are_no_answer_are_a_502() {
 
 #[test]
 fn an_endpoint_that_refuses_a_body_early_is_heard() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::raw(|mut stream, _| {
             let mut some = [0; 1000];
             let _ = stream.read(&mut some);
@@ -252,8 +250,9 @@ fn an_endpoint_that_refuses_a_body_early_is_heard() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn an_endpoint_that_says_continue_and_reads_slowly_gets_the_whole_body() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::raw(|mut stream, _| {
             let _ = stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\n");
             // Longer than the timeout of an endpoint that has begun to answer.
@@ -269,7 +268,7 @@ fn an_endpoint_that_says_continue_and_reads_slowly_gets_the_whole_body() {
 
 #[test]
 fn a_source_stays_promoted_while_an_endpoint_asks_it_to_wait() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::start(|_| {
             b"HTTP/1.1 503 Busy\r\nRetry-After: 9\r\nContent-Length: 0\r\n\r\n".to_vec()
         });
@@ -290,7 +289,7 @@ fn a_source_stays_promoted_while_an_endpoint_asks_it_to_wait() {
 
 #[test]
 fn an_answer_that_breaks_off_is_not_completed() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::raw(|mut stream, connection| {
             read_request(&mut stream, &mut Vec::new(), connection);
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf");
@@ -306,7 +305,7 @@ fn an_answer_that_breaks_off_is_not_completed() {
 
 #[test]
 fn a_name_with_several_addresses_is_tried_to_the_end() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         // `localhost` may also be ::1, but only 127.0.0.1 listens.
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
@@ -321,7 +320,7 @@ fn a_name_with_several_addresses_is_tried_to_the_end() {
 
 #[test]
 fn a_source_whose_requests_are_in_flight_stays_promoted() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::raw(|mut stream, connection| {
             let mut unread = Vec::new();
             while let Some(got) = read_request(&mut stream, &mut unread, connection) {

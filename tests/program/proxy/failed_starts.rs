@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use highlander::upstream::loss_list::LossCause;
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::process::Program;
@@ -29,7 +30,7 @@ impl Scene {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.0.join("hold").join(name)
+        self.folder.path().join("hold").join(name)
     }
 
     fn failed_starts(&self) -> u64 {
@@ -39,7 +40,7 @@ impl Scene {
     fn command(&self, panic_at: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_highlander"));
         // A core dump would be written to the current folder.
-        command.env("HIGHLANDER_PANIC_AT", panic_at).current_dir(&self.folder.0);
+        command.env("HIGHLANDER_PANIC_AT", panic_at).current_dir(self.folder.path());
         command.args(["--hold-dir", "hold", "--cores", "1", "-t", "200ms", "-e", "1s"]);
         command.args(["-r", &format!("http://{}", self.endpoint.address)]);
         command
@@ -65,7 +66,7 @@ impl Scene {
     fn run_stuck(&self) -> Program {
         let pipe = self.path("losses.json");
         let _ = fs::remove_file(&pipe);
-        assert!(Command::new("mkfifo").arg(&pipe).status().expect("it is there").success());
+        make_fifo(&pipe);
         let program = self.run("", &[]);
         program.line_with("held requests found");
         program
@@ -109,6 +110,7 @@ fn after_two_panics_on_the_files_they_are_kept_aside_and_the_status_lists_the_lo
 
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "only a debug build can plant a panic")]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn panics_while_recovered_requests_are_sent_count_too_and_the_log_names_what_is_deleted() {
     let scene = Scene::new();
     fs::create_dir(scene.path("set-aside")).expect("it is ours");
@@ -141,6 +143,7 @@ fn two_deaths_in_the_middle_of_the_reading_count_as_running_out_of_memory_would(
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_kill_after_the_reading_or_after_sigterm_is_no_failed_start() {
     let scene = Scene::new();
     for _ in 0..3 {
@@ -148,13 +151,14 @@ fn a_kill_after_the_reading_or_after_sigterm_is_no_failed_start() {
     }
     for _ in 0..3 {
         let program = scene.run_stuck();
-        program.signal("TERM");
+        program.signal(Signal::TERM);
         until("the start is not counted", || scene.failed_starts() == 0);
     }
     scene.assert_held_requests_are_sent();
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_start_that_ends_with_an_error_message_is_no_failed_start() {
     let scene = Scene::new();
     let later = scene.path("0000000000ff.hold");

@@ -1,7 +1,6 @@
 //! Several endpoints: each gets every request, and the source gets the worst answer.
 
 use std::io::{Read as _, Write as _};
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -16,27 +15,6 @@ use crate::proxy::cluster::{ask, node, ports};
 use crate::proxy::handover::{await_hand_overs, now_ms, stored, write};
 use crate::support::*;
 
-/// The file is removed with the test.
-struct File(PathBuf);
-
-impl File {
-    fn of(stanzas: &[String]) -> File {
-        static NUMBER: AtomicUsize = AtomicUsize::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let name = format!("highlander-fan-{}-{number}.yml", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        let text = format!("remote_write:\n{}", stanzas.concat());
-        std::fs::write(&path, text).expect("a new file");
-        File(path)
-    }
-}
-
-impl Drop for File {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.0);
-    }
-}
-
 /// The configuration of an endpoint, with further lines.
 pub fn stanza(endpoint: &Endpoint, path: &str, lines: &[&str]) -> String {
     let more: String = lines.iter().map(|line| format!("    {line}\n")).collect();
@@ -45,10 +23,10 @@ pub fn stanza(endpoint: &Endpoint, path: &str, lines: &[&str]) -> String {
 
 /// The configuration of a proxy before endpoints with these settings.
 pub fn config(driver: &str, stanzas: &[String], change: impl FnOnce(&mut Cli)) -> Config {
-    let file = File::of(stanzas);
+    let file = temp_file(&format!("remote_write:\n{}", stanzas.concat()));
     Proxy::config(driver, ([127, 0, 0, 1], 1).into(), |cli| {
         cli.remote = None;
-        cli.config = Some(file.0.display().to_string());
+        cli.config = Some(file.display().to_string());
         change(cli);
     })
 }
@@ -121,7 +99,7 @@ pub fn bodies(endpoint: &Endpoint) -> Vec<Vec<u8>> {
 
 #[test]
 fn each_endpoint_gets_the_same_body_behind_a_head_of_its_own() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoints = [(); 3].map(|()| Endpoint::storage());
         let [one, two, three] = &endpoints;
         let stanzas = [
@@ -176,7 +154,7 @@ fn each_endpoint_gets_the_same_body_behind_a_head_of_its_own() {
 
 #[test]
 fn a_request_that_is_no_remote_write_goes_to_the_first_endpoint_only() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (one, other) = (always(200), always(200));
         let stanzas = [
             stanza(&one, "/one", &["authorization: {credentials: token}"]),
@@ -194,7 +172,7 @@ fn a_request_that_is_no_remote_write_goes_to_the_first_endpoint_only() {
 
 #[test]
 fn the_source_gets_the_worst_answer() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let cases: [(&[usize], usize); 7] = [
             (&[204, 200], 204),
             (&[200, 204], 200),
@@ -225,7 +203,7 @@ fn the_source_gets_the_worst_answer() {
 
 #[test]
 fn the_first_of_several_accepting_endpoints_says_how_much_was_written() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let saying = |count: usize| {
             let line = format!("X-Prometheus-Remote-Write-Samples-Written: {count}");
             let text = format!("HTTP/1.1 204 No Content\r\n{line}\r\n\r\n");
@@ -245,7 +223,7 @@ fn the_first_of_several_accepting_endpoints_says_how_much_was_written() {
 
 #[test]
 fn one_that_is_down_is_the_answer_and_the_others_have_it() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         for place in [0, 1] {
             let (up, down) = (Endpoint::storage(), Endpoint::nowhere());
             let mut all = vec![&up];
@@ -261,8 +239,9 @@ fn one_that_is_down_is_the_answer_and_the_others_have_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn one_that_hangs_costs_the_source_its_answer_and_the_others_nothing() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let arrived: Arc<Mutex<Vec<Instant>>> = Arc::default();
         let times = arrived.clone();
         let quick = Endpoint::start(move |_| {
@@ -294,7 +273,7 @@ fn one_that_hangs_costs_the_source_its_answer_and_the_others_nothing() {
 
 #[test]
 fn a_request_that_one_endpoint_stores_and_another_rejects_is_not_sent_again_in_a_hand_over() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (stores, refuses) = (Endpoint::storage(), always(400));
         let proxy = before_all(driver, &[&stores, &refuses], quick);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
@@ -346,7 +325,7 @@ pub fn after_doubt(start: i64) -> Vec<(i64, f64)> {
 #[test]
 fn a_hand_over_sends_on_to_all_and_waits_for_all() {
     static STATUS: AtomicUsize = AtomicUsize::new(204);
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         STATUS.store(204, Ordering::Relaxed);
         let (one, other) = (Endpoint::storage(), saying(&STATUS));
         let proxy = before_all(driver, &[&one, &other], quick);
@@ -369,7 +348,7 @@ fn a_hand_over_sends_on_to_all_and_waits_for_all() {
 
 #[test]
 fn requests_that_are_forwarded_unread_go_to_all_endpoints() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoints = [Endpoint::storage(), Endpoint::storage()];
         let proxy = before_all(driver, &[&endpoints[0], &endpoints[1]], |cli| {
             cli.merge = Some("off".into())
@@ -393,7 +372,7 @@ fn requests_that_are_forwarded_unread_go_to_all_endpoints() {
 
 #[test]
 fn a_connection_of_one_endpoint_that_dies_is_tried_once_more_and_the_others_do_not_see_it() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let closes = Endpoint::raw(|mut stream, connection| {
             let mut unread = Vec::new();
             if read_request(&mut stream, &mut unread, connection).is_some() {
@@ -415,7 +394,7 @@ fn a_connection_of_one_endpoint_that_dies_is_tried_once_more_and_the_others_do_n
 
 #[test]
 fn thirty_two_endpoints_get_what_a_source_sends_on_many_connections() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoints: Vec<Endpoint> = (0..32).map(|_| Endpoint::storage()).collect();
         let proxy = before_all(driver, &endpoints.iter().collect::<Vec<_>>(), |_| {});
         std::thread::scope(|scope| {

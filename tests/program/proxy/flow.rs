@@ -187,6 +187,7 @@ fn give_up_a_fill(storage: &Storage, window: &str, names: &[&str], count: f64) -
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_standbys_series_that_the_storage_refuses_is_given_up_and_the_promoted_source_flows() {
     let (storage, is_picky) = picky_storage(error_500);
     is_picky.store(true, Ordering::SeqCst);
@@ -194,6 +195,7 @@ fn a_standbys_series_that_the_storage_refuses_is_given_up_and_the_promoted_sourc
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_fill_that_the_storage_refuses_is_overtaken_by_the_promoted_source_and_given_up() {
     let storage = Storage::start(|got| match got.points[0].1 % 1000 {
         LATER_MS => error_500(),
@@ -339,7 +341,7 @@ fn a_request_that_got_a_500_does_not_outlive_the_repair_of_its_sender() {
         is_picky.store(true, Ordering::SeqCst);
         let holding = |cli: &mut Cli| {
             cli.hold_window = Some("2s".into());
-            cli.hold_dir = Some(folder.0.display().to_string());
+            cli.hold_dir = Some(folder.path().display().to_string());
         };
         let mut rig = start_rig(&storage, holding);
         let mut pair = Pair::start(&rig, GOOD);

@@ -144,7 +144,7 @@ fn after_a_restart_together_with_the_promoted_source_the_standby_fills_the_hole(
     let (endpoint, folder) = (Endpoint::storage(), Folder::new());
     let keeping = |cli: &mut highlander::cli::Cli| {
         quick(cli);
-        cli.state = Some(folder.0.join("state").display().to_string());
+        cli.state = Some(folder.path().join("state").display().to_string());
     };
     let proxy = Proxy::with("epoll", endpoint.address, keeping);
     let start = push_pair(&proxy);
@@ -155,7 +155,7 @@ fn after_a_restart_together_with_the_promoted_source_the_standby_fills_the_hole(
 
 #[test]
 fn a_standbys_requests_are_sent_on_when_the_promoted_source_dies_and_nothing_twice() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, quick);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
@@ -183,7 +183,7 @@ fn a_standbys_requests_are_sent_on_when_the_promoted_source_dies_and_nothing_twi
 
 #[test]
 fn a_held_request_of_version_2_is_answered_with_what_it_carries() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
@@ -204,7 +204,7 @@ fn a_held_request_of_version_2_is_answered_with_what_it_carries() {
 
 #[test]
 fn a_body_that_cannot_be_read_is_sent_as_it_is_live_and_in_a_hand_over() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, quick);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
@@ -224,7 +224,7 @@ fn a_body_that_cannot_be_read_is_sent_as_it_is_live_and_in_a_hand_over() {
 
 #[test]
 fn a_standby_gets_503_when_there_is_no_room_and_the_promoted_one_goes_on() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.hold_memory = Some("20KiB".into());
@@ -252,10 +252,10 @@ fn a_standby_gets_503_when_there_is_no_room_and_the_promoted_one_goes_on() {
 
 #[test]
 fn after_a_restart_the_group_waits_for_its_promoted_source() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let folder = Folder::new();
-        let file = folder.0.join("state");
+        let file = folder.path().join("state");
         let keeping = |cli: &mut highlander::cli::Cli| {
             quick(cli);
             cli.state = Some(file.display().to_string());
@@ -280,10 +280,10 @@ fn after_a_restart_the_group_waits_for_its_promoted_source() {
 
 #[test]
 fn a_source_promoted_just_before_the_end_is_written_down() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let folder = Folder::new();
-        let file = folder.0.join("state");
+        let file = folder.path().join("state");
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.state = Some(file.display().to_string());
             // The test ends before the first tick.
@@ -300,7 +300,7 @@ fn a_source_promoted_just_before_the_end_is_written_down() {
 
 #[test]
 fn a_promoted_source_that_falls_behind_is_replaced_by_a_fresher_one() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| cli.max_lag = Some("2s".into()));
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
@@ -337,7 +337,7 @@ fn a_promoted_source_that_falls_behind_is_replaced_by_a_fresher_one() {
 
 #[test]
 fn a_lone_source_is_forwarded_unread_and_the_backlog_of_a_new_standby_is_not_stored_again() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             quick(cli);

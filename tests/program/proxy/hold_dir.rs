@@ -22,7 +22,7 @@ pub fn holding(folder: &Folder) -> impl Fn(&mut Cli) {
         quick(cli);
         // A source whose pauses are not known yet gets this to come back.
         cli.health_expiry_max = Some("10s".into());
-        cli.hold_dir = Some(folder.0.join("hold").display().to_string());
+        cli.hold_dir = Some(folder.path().join("hold").display().to_string());
     }
 }
 
@@ -73,7 +73,8 @@ pub fn hold_and_end(driver: &str, endpoint: &Endpoint, change: impl Fn(&mut Cli)
 }
 
 fn files(folder: &Folder) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder.0.join("hold")).expect("the proxy has made it").flatten();
+    let entries =
+        fs::read_dir(folder.path().join("hold")).expect("the proxy has made it").flatten();
     entries.map(|it| it.path()).filter(|it| it.extension().is_some_and(|it| it == "hold")).collect()
 }
 
@@ -82,14 +83,14 @@ fn refusal(folder: &Folder) -> String {
     let mut command = Command::new("timeout");
     command.args(["20", env!("CARGO_BIN_EXE_highlander"), "--listen", "127.0.0.1:0"]);
     command.args(["--remote", &format!("http://{}", Endpoint::nowhere().address), "--hold-dir"]);
-    let output = command.arg(folder.0.join("hold")).output().expect("it is built");
+    let output = command.arg(folder.path().join("hold")).output().expect("it is built");
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]
 fn the_next_process_sends_what_was_held_if_the_promoted_source_is_gone_too() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (endpoint, folder) = (Endpoint::storage(), Folder::new());
         let start = hold_and_end(driver, &endpoint, holding(&folder));
         let proxy = Proxy::with(driver, endpoint.address, holding(&folder));
@@ -131,7 +132,7 @@ fn the_files_are_private_and_have_no_password_of_the_endpoint() {
     });
     let mode =
         |path: &PathBuf| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
-    assert_eq!(mode(&folder.0.join("hold")), 0o700);
+    assert_eq!(mode(&folder.path().join("hold")), 0o700);
     assert!(endpoint.got()[0].head.contains("Basic ") && !files(&folder).is_empty());
     for file in files(&folder) {
         assert_eq!(mode(&file), 0o600);
@@ -163,8 +164,8 @@ fn a_folder_of_another_process_or_of_a_later_release_is_left_alone() {
     let _proxy = Proxy::with("epoll", endpoint.address, holding(&folder));
     assert!(refusal(&folder).contains("another process has it"));
     let folder = Folder::new();
-    fs::create_dir(folder.0.join("hold")).expect("it is ours");
-    fs::write(folder.0.join("hold/000000000001.hold"), "HLHOLD2\n").expect("it is ours");
+    fs::create_dir(folder.path().join("hold")).expect("it is ours");
+    fs::write(folder.path().join("hold/000000000001.hold"), "HLHOLD2\n").expect("it is ours");
     assert!(refusal(&folder).contains("000000000001.hold was written by a later release"));
     assert_eq!(files(&folder).len(), 1);
 }

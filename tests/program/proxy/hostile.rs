@@ -68,7 +68,7 @@ fn hostile() -> Vec<(Vec<u8>, u16)> {
 
 #[test]
 fn hostile_bytes_are_refused_and_the_connection_is_closed() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let all = hostile();
@@ -86,7 +86,7 @@ fn hostile_bytes_are_refused_and_the_connection_is_closed() {
 
 #[test]
 fn hostile_bytes_behind_a_good_request_do_it_no_harm() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let all = hostile();
@@ -104,7 +104,7 @@ fn hostile_bytes_behind_a_good_request_do_it_no_harm() {
 
 #[test]
 fn a_body_that_is_too_large_is_refused_before_it_is_read() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy =
             Proxy::with(driver, endpoint.address, |cli| cli.max_body = Some("64KiB".into()));
@@ -127,7 +127,7 @@ fn a_body_that_is_too_large_is_refused_before_it_is_read() {
 
 #[test]
 fn a_refusal_arrives_although_the_body_is_still_being_sent() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy =
             Proxy::with(driver, endpoint.address, |cli| cli.max_body = Some("64KiB".into()));
@@ -143,7 +143,7 @@ fn a_refusal_arrives_although_the_body_is_still_being_sent() {
 
 #[test]
 fn a_body_that_was_kept_for_nothing_is_no_next_request() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         proxy.connect().ask(&push(9, b"promoted"));

@@ -25,7 +25,7 @@ fn ended_keys_of_an_instance_are_used_and_their_denial_costs_no_data() {
         }
     });
     let (folder, address) = (Folder::new(), storage.endpoint.address);
-    let file = folder.0.join("h.yml");
+    let file = folder.path().join("h.yml");
     std::fs::write(
         &file,
         format!("remote_write: [{{url: 'http://{address}', sigv4: {{region: r}}}}]"),

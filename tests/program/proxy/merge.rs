@@ -174,6 +174,7 @@ fn with_merge_source_the_time_in_which_the_promoted_source_was_away_is_filled() 
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_series_that_only_the_standby_has_comes_with_a_filled_scrape_and_is_ended_after_it() {
     let mut pair = Pair::start("series");
     // Rounds from before the ledger began would wait for the present.
@@ -193,6 +194,7 @@ fn a_series_that_only_the_standby_has_comes_with_a_filled_scrape_and_is_ended_af
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn an_alert_that_the_next_promoted_source_does_not_have_gets_a_stale_marker() {
     let mut pair = Pair::start("series");
     for round in 0..20 {
@@ -295,6 +297,7 @@ fn exemplars_in_a_request_of_their_own_go_with_the_samples_of_their_source() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn one_failed_scrape_is_no_fault_and_counters_of_each_replica_are_a_note() {
     let mut pair = Pair::start("series");
     pair.play(0, |pair, round| {
@@ -338,6 +341,7 @@ fn two_senders_that_nothing_tells_apart_are_named() {
 
 /// Such a body is read on a thread beside the core, whose decoder must never be taken for the core's.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn large_requests_are_merged_like_small_ones_while_others_come_between_them() {
     const SERIES: usize = 30_000;
     let storage = Storage::start(|_| Verdict::take());

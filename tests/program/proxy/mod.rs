@@ -1,4 +1,4 @@
-//! The proxy over real sockets, on io_uring and on epoll: accepted, changed and refused requests.
+//! The proxy over real sockets, on [each driver](crate::support::DRIVERS): accepted, changed and refused requests.
 //! The endpoint is a thread of the test.
 
 mod access;

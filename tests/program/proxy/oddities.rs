@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+use rustix::process::Signal;
 
 use crate::process::Program;
 use crate::proxy::admin::{get, text, value};
@@ -41,7 +42,7 @@ impl Node {
 
     /// Ends the process, and returns the lines of its log that contain `what`.
     fn logged(mut self, what: &str) -> Vec<String> {
-        self.program.signal("TERM");
+        self.program.signal(Signal::TERM);
         assert_eq!(self.program.exit_code(), Some(0));
         self.program.lines.iter().filter(|line| line.contains(what)).collect()
     }

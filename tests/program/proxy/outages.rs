@@ -189,6 +189,7 @@ fn check(seed: u64) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_storage_that_is_well_again_has_every_sample_and_was_not_flooded() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().expect("a number"));
     let seeds = match number("SEED") {

@@ -23,7 +23,7 @@ use crate::support::*;
 impl Folder {
     fn setting(&self, place: usize) -> QueueSetting {
         QueueSetting {
-            dir: self.0.join(place.to_string()),
+            dir: self.path().join(place.to_string()),
             bytes_max: 100 << 20,
             sync: Sync::Always,
             in_flight_max: 1,
@@ -37,7 +37,7 @@ impl Folder {
     /// Heads and bodies in the queue of the endpoint at this place.
     fn records(&self, place: usize) -> Vec<(String, Vec<u8>)> {
         let setting = StoreSettings { in_flight_max: 10_000, ..StoreSettings::default() };
-        let dir = self.0.join(place.to_string());
+        let dir = self.path().join(place.to_string());
         let running = handle::RunningQueue::start(&dir, setting, Salt(1), Arc::new(|| {}));
         let running = running.expect("nobody else has it");
         let mut records = Vec::new();
@@ -78,7 +78,7 @@ fn queued(
 
 #[test]
 fn requests_queued_for_all_endpoints_are_accepted_and_there_after_the_shutdown() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (folder, nowhere) = (Folder::new(), Endpoint::nowhere());
         let config = queued(driver, &[&nowhere, &nowhere], &folder, &[0, 1], |cli| {
             cli.instance_id = Some("instance".into());
@@ -112,7 +112,7 @@ fn requests_queued_for_all_endpoints_are_accepted_and_there_after_the_shutdown()
 
 #[test]
 fn version_2_gets_the_written_counts_and_what_is_no_remote_write_is_not_queued() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (folder, nowhere) = (Folder::new(), Endpoint::nowhere());
         let proxy = Proxy::run(queued(driver, &[&nowhere], &folder, &[0], |_| {}));
         let mut client = proxy.connect();
@@ -154,7 +154,7 @@ fn a_body_that_is_not_snappy_gets_400_and_is_not_queued() {
 #[test]
 fn a_queued_request_is_not_stored_again_while_another_endpoint_fails() {
     static STATUS: AtomicUsize = AtomicUsize::new(503);
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         STATUS.store(503, Ordering::Relaxed);
         let (folder, direct, nowhere) = (Folder::new(), saying(&STATUS), Endpoint::nowhere());
         let proxy = Proxy::run(queued(driver, &[&direct, &nowhere], &folder, &[1], |_| {}));
@@ -179,7 +179,7 @@ fn a_queued_request_is_not_stored_again_while_another_endpoint_fails() {
 /// would be queued anew.
 #[test]
 fn a_request_that_a_balancer_numbers_anew_at_each_try_is_recognised() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (folder, direct, nowhere) = (Folder::new(), always(503), Endpoint::nowhere());
         let proxy = Proxy::run(queued(driver, &[&direct, &nowhere], &folder, &[1], |_| {}));
         let mut client = proxy.connect();
@@ -206,7 +206,7 @@ fn with_line(request: &[u8], line: &str) -> Vec<u8> {
 
 #[test]
 fn a_full_queue_is_a_503_and_the_other_endpoints_get_the_request() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (folder, direct, nowhere) = (Folder::new(), always(200), Endpoint::nowhere());
         let mut config = queued(driver, &[&direct, &nowhere], &folder, &[1], |_| {});
         let small = QueueSetting { bytes_max: 100_000, ..folder.setting(1) };
@@ -231,7 +231,7 @@ fn a_full_queue_is_a_503_and_the_other_endpoints_get_the_request() {
 
 #[test]
 fn many_connections_wait_for_one_sync() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (folder, nowhere) = (Folder::new(), Endpoint::nowhere());
         let proxy = Proxy::run(queued(driver, &[&nowhere, &nowhere], &folder, &[0, 1], |_| {}));
         std::thread::scope(|scope| {
@@ -261,7 +261,7 @@ fn many_connections_wait_for_one_sync() {
 #[test]
 fn a_hand_over_goes_through_the_queue_and_queues_nothing_twice() {
     static STATUS: AtomicUsize = AtomicUsize::new(204);
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         STATUS.store(204, Ordering::Relaxed);
         let (folder, direct, nowhere) = (Folder::new(), saying(&STATUS), Endpoint::nowhere());
         let proxy = Proxy::run(queued(driver, &[&direct, &nowhere], &folder, &[1], quick));
@@ -294,7 +294,7 @@ fn a_queue_in_use_by_another_process_is_refused() {
 
 #[test]
 fn a_busy_core_still_ticks_its_ledgers() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (folder, nowhere) = (Folder::new(), Endpoint::nowhere());
         let brief = |cli: &mut highlander::cli::Cli| cli.hold_window = Some("1s".into());
         let proxy = Proxy::run(queued(driver, &[&nowhere], &folder, &[0], brief));
@@ -314,7 +314,7 @@ fn a_busy_core_still_ticks_its_ledgers() {
 /// The refusal is certain: a hand-over would try a doubtful request for ever.
 #[test]
 fn a_request_too_large_for_a_queue_does_not_stop_a_hand_over() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (folder, direct, nowhere) = (Folder::new(), always(204), Endpoint::nowhere());
         let mut config = queued(driver, &[&direct, &nowhere], &folder, &[1], quick);
         // The configuration does not allow such a small queue.

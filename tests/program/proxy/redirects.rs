@@ -30,7 +30,7 @@ fn wrong(proxy: &Proxy) -> String {
 
 #[test]
 fn a_request_goes_on_to_where_it_is_redirected() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let storage = Endpoint::storage();
         let second = redirecting(308, format!("http://{}/last?k=v", storage.address));
         let first = redirecting(307, format!("http://{}/second", second.address));

@@ -75,6 +75,7 @@ fn series_of_a_receiver_that_is_away_wait_at_their_source_and_cost_no_further_re
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_storage_that_is_down_but_acknowledges_what_it_drops_costs_a_queue_no_sample() {
     let is_allowed = |got: &Received| got.points.iter().any(|point| point.0.starts_with('s'));
     let (storage, is_well) = until_well(move |got| match is_allowed(got) {
@@ -289,7 +290,7 @@ fn an_endpoints_error_message_is_reported_when_its_body_comes_later_than_its_hea
 
 #[test]
 fn an_answer_whose_body_is_later_than_the_wait_for_its_error_message_reaches_the_source_whole() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::raw(|mut stream, connection| {
             read_request(&mut stream, &mut Vec::new(), connection);
             let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 9\r\n\r\nvery ");

@@ -25,7 +25,7 @@ use crate::support::*;
 /// A folder with a configuration file, and the files that it names.
 impl Folder {
     pub fn file(&self) -> String {
-        self.0.join("highlander.yml").display().to_string()
+        self.path().join("highlander.yml").display().to_string()
     }
 
     pub fn write(&self, text: &str) {
@@ -60,8 +60,7 @@ impl Rig {
         let read = move |before: &Config| before.read_again(&cli);
         let running =
             server::start_with(config, Box::new(read), &Arc::default()).expect("a free port");
-        let address = running.addresses()[0];
-        Rig { folder, proxy: Proxy { running, address } }
+        Rig { folder, proxy: Proxy::of(running) }
     }
 
     /// Writes the configuration and reloads it.
@@ -107,7 +106,7 @@ pub const ANNS: &str = "Authorization: Basic YW5uOm9mLWFubg==\r\n";
 
 #[test]
 fn the_next_request_goes_where_the_new_configuration_says() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let [one, two] = [(); 2].map(|()| Endpoint::storage());
         let rig = Rig::start(driver, &remote_write(&[("a", &one, "/push", ANN)]), |_| {});
         let mut client = rig.proxy.connect();
@@ -141,7 +140,7 @@ fn the_next_request_goes_where_the_new_configuration_says() {
 
 #[test]
 fn endpoints_come_and_go_and_keep_what_was_counted_of_them() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let [one, two] = [(); 2].map(|()| Endpoint::storage());
         let (a, b) = (("a", &one, "/w", &[][..]), ("b", &two, "", &[][..]));
         let rig = Rig::start(driver, &remote_write(&[a]), |_| {});
@@ -266,7 +265,7 @@ fn limits_change_while_it_runs() {
 /// A held request is sent on with another head than it was written with.
 #[test]
 fn held_requests_go_to_the_new_endpoint_with_its_credentials_and_not_the_old_ones() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let [one, two, three] = [(); 3].map(|()| Endpoint::storage());
         let old = remote_write(&[("a", &one, "/push", ANN)]);
         let rig = Rig::start(driver, &old, quick);
@@ -311,7 +310,7 @@ fn held_requests_go_to_the_new_endpoint_with_its_credentials_and_not_the_old_one
 #[test]
 fn held_requests_are_sent_on_with_another_head_when_the_promoted_source_dies() {
     static STATUS: AtomicUsize = AtomicUsize::new(204);
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         STATUS.store(204, Ordering::Relaxed);
         let (one, two) = (crate::proxy::fan::saying(&STATUS), Endpoint::storage());
         let place = ("a", &one, "/push?k=v", ANN);
@@ -353,7 +352,7 @@ fn held_requests_are_sent_on_with_another_head_when_the_promoted_source_dies() {
 
 #[test]
 fn a_reload_in_the_midst_of_an_open_hand_over_costs_no_sample() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         // The endpoint is slow while the held requests are sent on.
         let slow = Arc::new(AtomicUsize::new(0));
         let patience = slow.clone();
@@ -399,7 +398,7 @@ fn a_reload_in_the_midst_of_an_open_hand_over_costs_no_sample() {
 /// A route that is now longer than any at the start does not fit into the room before a body.
 #[test]
 fn a_head_that_has_become_longer_than_its_room_goes_out_all_the_same() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let one = Endpoint::storage();
         let rig = Rig::start(driver, &remote_write(&[("a", &one, "", &[])]), |_| {});
         let mut client = rig.proxy.connect();
@@ -420,12 +419,12 @@ fn a_head_that_has_become_longer_than_its_room_goes_out_all_the_same() {
 
 #[test]
 fn files_that_are_named_are_read_again_too() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (authority, other) = (Authority::new(), Authority::new());
         let secure = Secure::storage(authority.server(&authority.sign("127.0.0.1")));
         let copy = |of: &Authority, folder: &Folder| {
             let from = of.ca_file().expect("it was written");
-            std::fs::copy(from, folder.0.join("ca.pem")).expect("the folder is ours");
+            std::fs::copy(from, folder.path().join("ca.pem")).expect("the folder is ours");
         };
         let text = format!(
             "log_level: error\nremote_write:\n  - name: s\n    url: https://127.0.0.1:{}\n    \
@@ -437,7 +436,8 @@ fn files_that_are_named_are_read_again_too() {
         let rig = Rig::start_in(folder, driver, &text, |_| {});
         let mut client = rig.proxy.connect();
         assert_eq!(client.ask(&opaque(b"1")).status, 502, "it is not trusted");
-        std::fs::write(rig.folder.0.join("ca.pem"), "no certificate").expect("the folder is ours");
+        std::fs::write(rig.folder.path().join("ca.pem"), "no certificate")
+            .expect("the folder is ours");
         let faults = rig.reload(&text).expect_err("that is none");
         assert!(faults[0].contains("tls_config.ca_file"), "{faults:?}");
         assert_eq!(client.ask(&opaque(b"1")).status, 502, "as before");
@@ -502,7 +502,7 @@ fn closed(rig: &Rig) {
 #[test]
 fn a_queue_is_opened_and_kept_and_what_was_kept_is_sent_when_it_is_back() {
     static STATUS: AtomicUsize = AtomicUsize::new(204);
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         STATUS.store(204, Ordering::Relaxed);
         let (one, two, three) =
             (Endpoint::storage(), crate::proxy::fan::saying(&STATUS), Endpoint::storage());
@@ -563,7 +563,7 @@ fn a_queue_can_halve_a_request_that_only_the_new_max_decoded_allows() {
 #[test]
 fn a_queue_that_drains_is_sent_to_its_end_and_may_come_back_before() {
     static STATUS: AtomicUsize = AtomicUsize::new(503);
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         STATUS.store(503, Ordering::Relaxed);
         let (one, two) = (Endpoint::storage(), crate::proxy::fan::saying(&STATUS));
         let (alone, drain) = (remote_write(&[("a", &one, "", &[])]), queued("drain"));
@@ -606,7 +606,7 @@ fn a_queue_that_drains_is_sent_to_its_end_and_may_come_back_before() {
 
 #[test]
 fn an_endpoint_with_a_name_is_gone_to_when_its_address_is_known_and_not_before() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let [one, two] = [(); 2].map(|()| Endpoint::storage());
         let rig = Rig::start(driver, &remote_write(&[("a", &one, "", &[])]), |_| {});
         let mut client = rig.proxy.connect();

@@ -12,7 +12,7 @@ use highlander::wire::remote_write::protocol::Protocol;
 use crate::proxy::fan::quick;
 use crate::proxy::handover::{await_hand_overs, now_ms, stored as all_stored, write};
 use crate::proxy::reload::{ANN, ANNS, BOB, Rig, heads, queued, remote_write};
-use crate::support::{Endpoint, Proxy, find, on_both_drivers, until};
+use crate::support::{Endpoint, Proxy, find, on_each_driver, until};
 
 const STEP: i64 = 32;
 
@@ -83,8 +83,9 @@ fn configs([constant, other, third, behind]: &[Endpoint; 4]) -> [String; 6] {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn a_hundred_reloads_under_load_fail_nothing_and_lose_nothing() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoints = [(); 4].map(|()| Endpoint::storage());
         let configs = configs(&endpoints);
         let [constant, other, third, behind] = &endpoints;
@@ -115,7 +116,8 @@ fn a_hundred_reloads_under_load_fail_nothing_and_lose_nothing() {
         thread::sleep(Duration::from_millis(200));
         let (of_spare, of_light) = (spare.stop(), light.stop());
         // The standby must have nothing that the promoted source has not sent.
-        thread::sleep(Duration::from_millis(200));
+        let is_past = |got: &(i64, f64)| got.1 == 3.0 && Some(&got.0) > of_spare.0.last();
+        until("the promoted source is ahead", || all_stored(constant).iter().any(is_past));
         let of_others = [of_light, steady.stop(), of_spare];
         let failed = of_heavy.1 + of_others.iter().map(|(_, failed)| failed).sum::<usize>();
         let [(of_light, _), (of_steady, _), _] = &of_others;

@@ -76,7 +76,7 @@ fn times(endpoint: &Endpoint) -> Vec<i64> {
 
 #[test]
 fn a_pair_that_differs_in_its_replica_label_only_fails_over_without_a_sample_twice() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::run(config(driver, &endpoint));
         let (mut one, mut two) = (proxy.connect(), proxy.connect());
@@ -116,7 +116,7 @@ fn shards_that_meet_at_one_ledger_from_two_cores_are_stored_once_each_without_th
         }
         message.finish()
     };
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::run(Proxy::config(driver, endpoint.address, |cli| {
             cli.replica_labels = vec!["prometheus_replica".into()];
@@ -155,7 +155,7 @@ fn shards_that_meet_at_one_ledger_from_two_cores_are_stored_once_each_without_th
 #[test]
 fn a_pair_that_speaks_zstd_fails_over_through_a_queue_which_never_gets_the_label() {
     let (endpoint, folder) = (Endpoint::storage(), Folder::new());
-    let queue = format!("queue: {{dir: '{}'}}", folder.0.join("queue").display());
+    let queue = format!("queue: {{dir: '{}'}}", folder.path().join("queue").display());
     let lines = ["delivery: queued", queue.as_str()];
     let endpoints = remote_write(&[("a", &endpoint, "/push", &lines)]);
     let labels = "replica_labels: [prometheus_replica]\n";
@@ -465,6 +465,7 @@ fn series_without_the_label_belong_to_the_sender_of_their_request_or_connection(
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_node_relays_a_labelled_pair_unread_and_reads_it_once_it_leads() {
     let (endpoint, ports) = (Endpoint::storage(), cluster::ports(2));
     let first = cluster::first_to_lead(&ports);

@@ -6,7 +6,7 @@ use crate::support::*;
 
 #[test]
 fn a_request_reaches_the_endpoint_byte_for_byte_and_so_does_its_answer() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let answer = "HTTP/1.1 200 Fine\r\ndate: x\r\nX-Odd:  a  b\r\nContent-Length: 3\r\n\r\nabc";
         let endpoint = Endpoint::start(|_| answer.as_bytes().to_vec());
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
@@ -34,7 +34,7 @@ fn a_request_reaches_the_endpoint_byte_for_byte_and_so_does_its_answer() {
 
 #[test]
 fn bodies_of_all_sizes_arrive_as_they_were_sent() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let mut client = proxy.connect();
@@ -52,7 +52,7 @@ fn bodies_of_all_sizes_arrive_as_they_were_sent() {
 
 #[test]
 fn bodies_that_are_kept_arrive_as_they_were_sent_whatever_comes_before_and_behind_them() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let write = |body: &[u8]| remote_write("a", 9, "prometheus.WriteRequest", body);
@@ -87,7 +87,7 @@ fn bodies_that_are_kept_arrive_as_they_were_sent_whatever_comes_before_and_behin
 
 #[test]
 fn a_request_cut_in_two_at_any_byte_is_the_same_request() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let mut client = proxy.connect();
@@ -111,7 +111,7 @@ fn a_request_cut_in_two_at_any_byte_is_the_same_request() {
 
 #[test]
 fn a_long_head_finds_room_before_a_body_that_was_moved() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         for head_bytes in [10, 300, 600, 3000, 15_000] {
@@ -138,7 +138,7 @@ fn a_long_head_finds_room_before_a_body_that_was_moved() {
 
 #[test]
 fn pipelined_requests_are_answered_one_by_one_in_order() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::start(|got| {
             format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", got.body.len())
                 .into_bytes()
@@ -161,7 +161,7 @@ fn pipelined_requests_are_answered_one_by_one_in_order() {
 
 #[test]
 fn chunks_go_on_with_a_length_and_without_trailers() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let large = body(300_000);
@@ -186,7 +186,7 @@ fn chunks_go_on_with_a_length_and_without_trailers() {
 
 #[test]
 fn a_client_that_expects_a_continue_gets_one() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let mut client = proxy.connect();
@@ -202,7 +202,7 @@ fn a_client_that_expects_a_continue_gets_one() {
 
 #[test]
 fn old_versions_and_closing_sources_are_treated_as_the_rfc_says() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let cases = [
@@ -233,7 +233,7 @@ fn old_versions_and_closing_sources_are_treated_as_the_rfc_says() {
 
 #[test]
 fn a_head_with_long_tokens_goes_on_whether_it_comes_at_once_or_in_pieces() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::start(driver, endpoint.address);
         let token = "t".repeat(60_000);

@@ -110,6 +110,7 @@ fn start(endpoint: &Endpoint) -> Proxy {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_promoted_source_that_has_lost_its_targets_gives_way_and_nothing_of_the_other_is_missing() {
     let endpoint = Endpoint::storage();
     let proxy = start(&endpoint);
@@ -132,6 +133,7 @@ fn a_promoted_source_that_has_lost_its_targets_gives_way_and_nothing_of_the_othe
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn each_shard_behind_one_url_is_stored_whole_and_has_a_failover_of_its_own() {
     let endpoint = Endpoint::storage();
     let proxy = start(&endpoint);
@@ -180,6 +182,7 @@ fn recorded(endpoint: &Endpoint, start: i64) -> BTreeMap<String, Vec<(i64, f64)>
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn the_results_of_one_rule_in_two_shards_stay_two_series_through_a_failover() {
     let endpoint = Endpoint::storage();
     let proxy = start(&endpoint);
@@ -207,6 +210,7 @@ fn the_results_of_one_rule_in_two_shards_stay_two_series_through_a_failover() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_series_without_an_instance_is_stored_once_from_agents_that_share_a_target() {
     let endpoint = Endpoint::storage();
     let proxy = start(&endpoint);
@@ -262,6 +266,7 @@ fn change_leader(mode: &str) -> (BTreeMap<String, Vec<i64>>, i64) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn the_next_leader_goes_on_with_all_shards_and_lists_none_of_them_first() {
     let (stored, rounds) = change_leader("relay");
     assert_eq!(stored.len(), 9);
@@ -271,6 +276,7 @@ fn the_next_leader_goes_on_with_all_shards_and_lists_none_of_them_first() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn the_next_leader_of_mirrors_sends_no_more_of_a_further_shard_again_than_of_the_first() {
     let (stored, rounds) = change_leader("mirror");
     let mut repeated = BTreeMap::new();
@@ -285,6 +291,7 @@ fn the_next_leader_of_mirrors_sends_no_more_of_a_further_shard_again_than_of_the
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_replica_that_comes_while_the_first_seat_is_vacant_is_not_stored_beside_its_partner() {
     let endpoint = Endpoint::storage();
     let proxy = start(&endpoint);
@@ -310,6 +317,7 @@ fn a_replica_that_comes_while_the_first_seat_is_vacant_is_not_stored_beside_its_
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn two_seats_whose_sources_come_to_send_the_same_series_become_one() {
     let endpoint = Endpoint::storage();
     let proxy = start(&endpoint);
@@ -341,6 +349,7 @@ fn two_seats_whose_sources_come_to_send_the_same_series_become_one() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_source_beside_a_slow_ruler_is_stored_whole_as_soon_as_that_one_is_heard_again() {
     let endpoint = Endpoint::storage();
     let proxy = start(&endpoint);

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use highlander::wire::remote_write::protocol::Protocol;
+use rustix::process::Signal;
 
 use crate::process::Program;
 use crate::program::free_port;
@@ -29,7 +30,7 @@ impl Node {
         strace.args(["-D", "-f", "--seccomp-bpf", "-qq", "-o", "/dev/null", "-e", "trace=pwritev"]);
         strace.args(["-e", &format!("inject=pwritev:delay_enter={delay}")]);
         strace.arg(env!("CARGO_BIN_EXE_highlander"));
-        let (admin, hold) = (format!("127.0.0.1:{}", free_port()), folder.0.join("hold"));
+        let (admin, hold) = (format!("127.0.0.1:{}", free_port()), folder.path().join("hold"));
         let hold = hold.to_str().expect("it is text");
         // No source is lost while the other waits for its answer, and the next process waits no longer than a test.
         let args =
@@ -63,6 +64,7 @@ impl Drop for Node {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs strace")]
 fn a_disk_that_hangs_refuses_the_standby_and_holds_up_nobody_else() {
     let (endpoint, folder, start) = (Endpoint::storage(), Folder::new(), now_ms() - 10_000);
     let node = Node::start(&endpoint, &folder, "120s");
@@ -84,11 +86,12 @@ fn a_disk_that_hangs_refuses_the_standby_and_holds_up_nobody_else() {
     let unwritten = value(&node.page("/metrics"), "highlander_hold_dir_records_unwritten_total");
     assert_eq!((unwritten, node.page("/-/healthy").as_str()), (Some(2.0), "healthy\n"));
     drop((a, b, other));
-    node.program.signal("TERM");
+    node.program.signal(Signal::TERM);
     node.program.line_with("--hold-dir has not taken the last records");
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs strace")]
 fn on_a_slow_disk_a_standby_is_answered_only_when_its_request_outlives_kill_9() {
     let (endpoint, folder, start) = (Endpoint::storage(), Folder::new(), now_ms() - 10_000);
     let node = Node::start(&endpoint, &folder, "200ms");
@@ -108,10 +111,11 @@ fn on_a_slow_disk_a_standby_is_answered_only_when_its_request_outlives_kill_9() 
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs strace")]
 fn a_request_that_is_at_the_storage_has_its_record_on_a_quick_disk() {
     static IS_RECORDED: AtomicBool = AtomicBool::new(false);
     let (folder, start) = (Folder::new(), now_ms() - 10_000);
-    let hold = folder.0.join("hold");
+    let hold = folder.path().join("hold");
     let endpoint = Endpoint::start(move |got| {
         let files = std::fs::read_dir(&hold).expect("the proxy has made it").flatten();
         let mut contents = files.filter_map(|file| std::fs::read(file.path()).ok());
@@ -137,10 +141,10 @@ fn a_request_that_is_at_the_storage_has_its_record_on_a_quick_disk() {
 fn a_long_start_is_healthy_and_not_ready() {
     let (endpoint, folder) = (Endpoint::storage(), Folder::new());
     // Reading a pipe lasts until the test writes to it.
-    let pipe = folder.0.join("losses.json");
-    assert!(Command::new("mkfifo").arg(&pipe).status().expect("coreutils has it").success());
+    let pipe = folder.path().join("losses.json");
+    make_fifo(&pipe);
     let admin = format!("127.0.0.1:{}", free_port());
-    let args = ["--admin", &admin, "--hold-dir", folder.0.to_str().expect("it is text")];
+    let args = ["--admin", &admin, "--hold-dir", folder.path().to_str().expect("it is text")];
     let (program, address) = Program::start(&format!("http://{}", endpoint.address), &args);
     let mut admin = Client::connect(admin.parse().expect("an address"));
     let mut statuses =

@@ -88,7 +88,7 @@ fn with_user(request: &[u8], user: &str) -> Vec<u8> {
 
 #[test]
 fn requests_over_tls_go_out_as_they_came_and_are_answered_whole() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let endpoint = Endpoint::start(|request| {
             let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", request.body.len());
@@ -132,7 +132,7 @@ fn requests_over_tls_go_out_as_they_came_and_are_answered_whole() {
 
 #[test]
 fn a_certificate_is_wanted_and_only_a_good_one_lets_in() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (authority, other) = (Authority::new(), Authority::new());
         let endpoint = Endpoint::storage();
         let proxy = asking(driver, &authority, &endpoint, &format!("{TLS}{STRICT}"));
@@ -164,7 +164,7 @@ fn a_certificate_is_wanted_and_only_a_good_one_lets_in() {
 
 #[test]
 fn only_users_push_and_their_names_go_no_further_than_before() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (authority, endpoint) = (Authority::new(), Endpoint::storage());
         let hash = bcrypt::hash("secret", 4).expect("a hash");
         let users = format!("basic_auth_users:\n  ann: {hash}\n");
@@ -193,8 +193,9 @@ fn only_users_push_and_their_names_go_no_further_than_before() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn a_slow_hash_does_not_hold_up_known_users() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (authority, endpoint) = (Authority::new(), Endpoint::storage());
         let hash = bcrypt::hash("secret", 11).expect("a hash");
         let users = format!("basic_auth_users:\n  ann: {hash}\n");
@@ -238,13 +239,14 @@ fn a_slow_hash_does_not_hold_up_known_users() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn more_passwords_from_one_place_than_there_is_room_for_are_turned_away_and_the_rest_is_checked() {
     let (authority, endpoint) = (Authority::new(), Endpoint::storage());
     let hash = |cost| bcrypt::hash("secret", cost).expect("a hash");
     // The first password is slow to check, and the others wait meanwhile; they are quick, so that
     // the queue is empty soon after it however busy the machine is.
     let users = format!("basic_auth_users:\n  ann: {}\n  bob: {}\n", hash(4), hash(11));
-    let proxy = asking("uring", &authority, &endpoint, &users);
+    let proxy = asking(DRIVERS[0], &authority, &endpoint, &users);
     let ask = |user: String| with_user(&push(1, b"body"), &user);
     let crowd = |attempt: usize| {
         let mut all: Vec<Client> =
@@ -287,7 +289,7 @@ fn more_passwords_from_one_place_than_there_is_room_for_are_turned_away_and_the_
 
 #[test]
 fn a_connection_that_was_asked_for_less_makes_way_for_one_that_is_asked_for_all() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (authority, endpoint) = (Authority::new(), Endpoint::storage());
         let proxy = asking(driver, &authority, &endpoint, TLS);
         let shown = files(&authority.sign("ann"), "ann", &authority);
@@ -326,7 +328,7 @@ fn a_connection_that_was_asked_for_less_makes_way_for_one_that_is_asked_for_all(
 
 #[test]
 fn a_client_that_loses_its_access_loses_it_on_an_old_connection_too() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (authority, endpoint) = (Authority::new(), Endpoint::storage());
         let hash = |password: &str| bcrypt::hash(password, 4).expect("a hash");
         let written = |user: &str, password: &str, strict: &str| {
@@ -374,7 +376,7 @@ fn a_client_that_loses_its_access_loses_it_on_an_old_connection_too() {
 
 #[test]
 fn nodes_relay_over_tls_to_one_another_whom_they_have_let_in() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (authority, endpoint) = (Authority::new(), Endpoint::storage());
         authority.sign("proxy.example").files(&authority);
         let hash = bcrypt::hash("secret", 4).expect("a hash");
@@ -441,7 +443,7 @@ fn nodes_relay_over_tls_to_one_another_whom_they_have_let_in() {
 
 #[test]
 fn a_user_or_a_certificate_makes_a_source_and_has_the_weight_that_a_rule_gives() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (authority, endpoint) = (Authority::new(), Endpoint::storage());
         authority.sign("proxy.example").files(&authority);
         let hash = bcrypt::hash("x", 4).expect("a hash");

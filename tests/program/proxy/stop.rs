@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highlander::base::limits::CORE_STUCK;
 use highlander::runtime::metrics::Counter;
+use rustix::process::Signal;
 
 use crate::process::Program;
 use crate::proxy::admin::{get, text};
@@ -76,11 +77,11 @@ fn a_core_that_has_finished_its_shutdown_is_not_reported_as_stuck() {
     let (mut program, address) = Program::start(&remote, &args);
     push_with_a_gap(&mut Client::connect(address), &mut Client::connect(address));
     IS_DOWN.store(true, Ordering::Relaxed);
-    program.signal("TERM");
+    program.signal(Signal::TERM);
     sleep(Duration::from(CORE_STUCK) + Duration::from_secs(2));
     let health = get(&mut Client::connect(admin), "/-/healthy");
     assert_eq!(health.status, 200, "{}", text(&health));
-    program.signal("TERM");
+    program.signal(Signal::TERM);
     assert_eq!(program.exit_code(), Some(130), "it was still shutting down");
     assert_eq!(program.lines.iter().find(|line| line.contains("has not moved")), None);
 }

@@ -186,7 +186,7 @@ impl Rig {
         queue: &str,
         change: impl FnOnce(&mut Cli),
     ) -> Rig {
-        let queue = format!("queue: {{dir: '{}'{queue}}}", folder.0.display());
+        let queue = format!("queue: {{dir: '{}'{queue}}}", folder.path().display());
         let lines = ["name: store", "delivery: queued", &queue];
         let lines = if way == Way::Queued { &lines[..] } else { &lines[..1] };
         let config = config("epoll", &[stanza(&storage.endpoint, "", lines)], |cli| {

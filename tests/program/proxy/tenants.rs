@@ -107,7 +107,7 @@ fn users_and_tokens_are_tenants_on_request_and_no_secret_is_shown() {
     ];
     assert_eq!(push_once(&senders, |_| {}).0, [1], "replicas with credentials of their own");
     let folder = Folder::new();
-    let state = folder.0.join("state");
+    let state = folder.path().join("state");
     let (stored, shown) = push_once(&senders, |cli| {
         cli.tenant_headers = vec!["Authorization,X-Api-Key".into()];
         cli.state = Some(state.display().to_string());
@@ -183,6 +183,7 @@ fn remarks(proxy: &Proxy) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_standby_with_other_credentials_is_named_unless_it_is_known_to_be_a_replica() {
     let endpoint = Endpoint::storage();
     let pair = |target: &str, logins: [&str; 2]| {

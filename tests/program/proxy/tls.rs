@@ -12,7 +12,7 @@ use crate::support::*;
 
 #[test]
 fn requests_go_out_and_answers_come_back_over_tls() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let got: Arc<Mutex<Vec<Got>>> = Arc::default();
         let record = got.clone();
@@ -45,7 +45,7 @@ fn requests_go_out_and_answers_come_back_over_tls() {
 
 #[test]
 fn answers_of_every_framing_come_back_over_tls() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let server = authority.server(&authority.sign("127.0.0.1"));
         let long = body(300_000);
@@ -83,7 +83,7 @@ fn answers_of_every_framing_come_back_over_tls() {
 
 #[test]
 fn the_next_connection_is_resumed() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let server = authority.server(&authority.sign("127.0.0.1"));
         let secure = Secure::start(server, |request| match request.body.as_slice() {
@@ -103,7 +103,7 @@ fn the_next_connection_is_resumed() {
 
 #[test]
 fn the_name_that_is_asked_for_is_the_hosts_or_the_one_given() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let names: Arc<Mutex<Vec<Option<String>>>> = Arc::default();
         for (signed, host, given) in [
@@ -134,7 +134,7 @@ fn the_name_that_is_asked_for_is_the_hosts_or_the_one_given() {
 
 #[test]
 fn an_endpoint_that_wants_a_certificate_gets_it() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let ours = authority.sign("highlander");
         let expected = ours.chain.clone();
@@ -157,7 +157,7 @@ fn an_endpoint_that_wants_a_certificate_gets_it() {
 
 #[test]
 fn an_endpoint_that_refuses_a_body_early_is_heard_over_tls() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let server = authority.server(&authority.sign("127.0.0.1"));
         let secure = Secure::raw(server, |stream, _| {
@@ -178,8 +178,9 @@ fn an_endpoint_that_refuses_a_body_early_is_heard_over_tls() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn an_endpoint_that_reads_slowly_gets_the_whole_body_over_tls() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let server = authority.server(&authority.sign("127.0.0.1"));
         let secure = Secure::raw(server, |stream, _| {
@@ -197,10 +198,11 @@ fn an_endpoint_that_reads_slowly_gets_the_whole_body_over_tls() {
 
 #[test]
 fn bytes_over_tls_on_an_idle_connection_are_not_taken_for_an_answer() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let server = authority.server(&authority.sign("127.0.0.1"));
-        let secure = Secure::raw(server, |stream, connection| {
+        let (written, has_written) = crossbeam::channel::unbounded();
+        let secure = Secure::raw(server, move |stream, connection| {
             let mut unread = Vec::new();
             while let Some(got) = read_request(stream, &mut unread, connection) {
                 let path = got.head.split(' ').nth(1).unwrap_or_default().to_owned();
@@ -214,6 +216,7 @@ fn bytes_over_tls_on_an_idle_connection_are_not_taken_for_an_answer() {
                     stream.conn.send_close_notify();
                 }
                 let _ = stream.flush();
+                let _ = written.send(());
             }
         });
         let proxy = secure.proxy(driver, &authority);
@@ -221,7 +224,7 @@ fn bytes_over_tls_on_an_idle_connection_are_not_taken_for_an_answer() {
         for number in 0..6 {
             client.send(format!("GET /{number} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes());
             assert_eq!(client.answer_to("GET").body, format!("/{number}").into_bytes());
-            std::thread::sleep(Duration::from_millis(60));
+            has_written.recv_timeout(PATIENCE).expect("the endpoint has written more");
         }
         assert_eq!(proxy.count(Counter::EndpointConnections), 6);
         assert_eq!(proxy.count(Counter::EndpointRetried), 0, "none was written to again");

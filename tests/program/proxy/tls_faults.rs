@@ -20,7 +20,7 @@ fn asked_in_vain(proxy: &Proxy) -> u16 {
 
 #[test]
 fn an_endpoint_that_does_not_prove_who_it_is_gets_nothing() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let (authority, other) = (Authority::new(), Authority::new());
         let local = authority.sign("127.0.0.1");
         let cases = [
@@ -52,7 +52,7 @@ fn believe_anybody(cli: &mut Cli) {
 
 #[test]
 fn every_endpoint_is_trusted_if_that_is_configured() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         for signed in [authority.sign("elsewhere"), authority.sign_expired("127.0.0.1")] {
             let secure = Secure::storage(authority.server(&signed));
@@ -64,7 +64,7 @@ fn every_endpoint_is_trusted_if_that_is_configured() {
 
 #[test]
 fn an_endpoint_that_does_not_speak_tls_is_a_502() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let says: [&[u8]; 4] = [
             b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n",
@@ -88,7 +88,7 @@ fn an_endpoint_that_does_not_speak_tls_is_a_502() {
 
 #[test]
 fn an_endpoint_that_hangs_in_the_handshake_is_a_504() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let endpoint = Endpoint::raw(|mut stream, _| {
             let _ = stream.read(&mut [0; 1000]);
@@ -107,7 +107,7 @@ fn an_endpoint_that_hangs_in_the_handshake_is_a_504() {
 
 #[test]
 fn an_answer_that_is_cut_off_is_not_taken_for_a_whole_one() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let server = authority.server(&authority.sign("127.0.0.1"));
         let secure = Secure::raw(server, |stream, _| {
@@ -131,7 +131,7 @@ fn an_answer_that_is_cut_off_is_not_taken_for_a_whole_one() {
 
 #[test]
 fn a_connection_that_is_cut_before_the_answer_is_a_502() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let server = authority.server(&authority.sign("127.0.0.1"));
         let secure = Secure::raw(server, |stream, _| {
@@ -146,7 +146,7 @@ fn a_connection_that_is_cut_before_the_answer_is_a_502() {
 
 #[test]
 fn a_reused_connection_that_was_cut_is_tried_once_more_on_a_fresh_one() {
-    on_both_drivers(|driver| {
+    on_each_driver(|driver| {
         let authority = Authority::new();
         let server = authority.server(&authority.sign("127.0.0.1"));
         let secure = Secure::raw(server, |stream, connection| {

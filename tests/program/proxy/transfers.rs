@@ -92,6 +92,7 @@ impl Scene {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn after_a_rolling_restart_the_standbys_late_rounds_are_covered_by_a_table_of_several_chunks() {
     for mode in MODES {
         // An entry has more than 50 bytes.
@@ -108,6 +109,7 @@ fn after_a_rolling_restart_the_standbys_late_rounds_are_covered_by_a_table_of_se
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_group_moves_to_its_node_once_that_has_been_well_for_a_minute() {
     let mut scene = Scene { start: now_ms(), ..Scene::new("relay", 10) };
     if first_to_lead(&scene.ports) == 0 {
@@ -132,6 +134,7 @@ fn a_group_moves_to_its_node_once_that_has_been_well_for_a_minute() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_rolling_restart_in_an_outage_with_a_dead_promoted_source_keeps_the_standbys_rounds() {
     for mode in MODES {
         let scene = Scene::new(mode, 10);
@@ -150,6 +153,7 @@ fn a_rolling_restart_in_an_outage_with_a_dead_promoted_source_keeps_the_standbys
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_lost_source_is_not_promoted_again_because_a_node_has_left() {
     let scene = Scene::new("relay", 10);
     let leader = scene.node(0);
