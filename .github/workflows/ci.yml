@@ -1,4 +1,7 @@
-# Checks each change. For a tag vVERSION it also builds the release on both architectures, and publishes it.
+# Checks each change with .ci/run. The longer tests run each week, and for a tag vVERSION, whose release is then
+# built on both architectures and published.
+#
+# The image pins the toolchain, because a new Rust brings new lints. Raise it in all jobs at once.
 name: CI
 
 on:
@@ -6,12 +9,15 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.ref }}
+  group: ${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 defaults:
@@ -21,10 +27,10 @@ defaults:
 jobs:
   check:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 90
     container:
       # The tests take their peers from Debian. They need io_uring, mounts and namespaces.
-      image: rust:1-bookworm
+      image: rust:1.95.0-bookworm
       options: --privileged --init --shm-size 1g
     steps:
       - uses: actions/checkout@v5
@@ -33,6 +39,39 @@ jobs:
       # The checkout belongs to the runner's user, and the container runs as root.
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run
+
+  long:
+    if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - tests/run
+          - tests/long seeds
+          - tests/install && tests/long real
+          - tests/install && tests/long backlog
+          - tests/install && tests/long upgrade
+          - tests/long fuzz 120
+          - tests/install && tests/long kubernetes
+          - cargo install --locked cargo-deny@^0.19 && tests/long dependencies
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init --shm-size 1g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # An upgrade begins with the release before.
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$PWD"
+      - if: contains(matrix.command, 'kubernetes')
+        uses: mamba-org/setup-micromamba@v3
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: ${{ matrix.command }}
 
   build:
     if: github.ref_type == 'tag'
@@ -45,7 +84,7 @@ jobs:
     timeout-minutes: 60
     container:
       # This Debian decides the oldest glibc that the binary runs with. Buildah needs mounts.
-      image: rust:1-bookworm
+      image: rust:1.95.0-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v5
@@ -56,21 +95,24 @@ jobs:
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - name: Update the packages that the image copies
         run: apt-get update && apt-get install -y libc6 libgcc-s1 ca-certificates
+      - run: cargo test --locked
       - run: dist/release target/dist
-      - uses: actions/upload-artifact@v4
+      - name: Run the released binary
+        run: target/release/highlander demo
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.arch }}
           path: target/dist
           if-no-files-found: error
 
   publish:
-    needs: [check, build]
+    needs: [check, long, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
       - name: Join both architectures, with one chart and one list of checksums
         run: |
           mkdir release
