@@ -109,6 +109,12 @@ impl Proxy {
         Client::connect(self.address)
     }
 
+    /// Returns once the only core has been told of all bytes that had reached its sockets before.
+    pub fn await_turn(&self) {
+        assert_eq!(self.connections().len(), 1, "another core could answer");
+        assert_eq!(self.connect().ask(b"GET / HTTP/1.1\r\n\r\n").status, 400);
+    }
+
     /// Returns the sum of a counter over all threads.
     pub fn count(&self, counter: Counter) -> u64 {
         self.running.admin_state.total(counter)

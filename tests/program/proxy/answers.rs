@@ -134,6 +134,7 @@ fn late_surplus_bytes_are_not_taken_for_an_answer_either() {
     on_each_driver(|driver| {
         let (written, has_written) = crossbeam::channel::unbounded();
         let endpoint = Endpoint::raw(move |mut stream, connection| {
+            stream.set_nodelay(true).expect("a live socket");
             let mut unread = Vec::new();
             while let Some(got) = read_request(&mut stream, &mut unread, connection) {
                 let path = got.head.split(' ').nth(1).unwrap_or_default().to_owned();
@@ -144,12 +145,13 @@ fn late_surplus_bytes_are_not_taken_for_an_answer_either() {
                 let _ = written.send(());
             }
         });
-        let proxy = Proxy::start(driver, endpoint.address);
+        let proxy = Proxy::with(driver, endpoint.address, |cli| cli.cores = Some("1".into()));
         let mut client = proxy.connect();
         for number in 0..5 {
             client.send(format!("GET /{number} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes());
             assert_eq!(client.answer_to("GET").body, format!("/{number}").into_bytes());
             has_written.recv_timeout(PATIENCE).expect("the endpoint has written more");
+            proxy.await_turn();
         }
     });
 }

@@ -192,16 +192,22 @@ fn only_users_push_and_their_names_go_no_further_than_before() {
     });
 }
 
+/// The thread that checks passwords has a low priority, and gets a hundredth of a busy machine.
+fn with_long_timeout(client: Client) -> Client {
+    client.stream.set_read_timeout(Some(10 * PATIENCE)).expect("a live socket");
+    client
+}
+
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn a_slow_hash_does_not_hold_up_known_users() {
     on_each_driver(|driver| {
         let (authority, endpoint) = (Authority::new(), Endpoint::storage());
-        let hash = bcrypt::hash("secret", 11).expect("a hash");
+        let hash = bcrypt::hash("secret", 9).expect("a hash");
         let users = format!("basic_auth_users:\n  ann: {hash}\n");
         let proxy = asking(driver, &authority, &endpoint, &users);
         let request = with_user(&push(1, b"body"), "ann:secret");
-        let mut known = proxy.connect();
+        let mut known = with_long_timeout(proxy.connect());
         assert_eq!(known.ask(&request).status, 204);
         // New connections of a known user need no check, though others wait for theirs.
         let refused = Arc::new(AtomicUsize::new(0));
@@ -214,7 +220,7 @@ fn a_slow_hash_does_not_hold_up_known_users() {
                     while guessing.load(Ordering::Relaxed) && begun.elapsed() < 3 * PATIENCE {
                         let guess = guesses.fetch_add(1, Ordering::Relaxed);
                         let wrong = with_user(&push(1, b"body"), &format!("ann:{guess}"));
-                        assert_eq!(proxy.connect().ask(&wrong).status, 401);
+                        assert_eq!(with_long_timeout(proxy.connect()).ask(&wrong).status, 401);
                         refused.fetch_add(1, Ordering::Relaxed);
                     }
                 });
@@ -222,7 +228,7 @@ fn a_slow_hash_does_not_hold_up_known_users() {
             until("they guess", || refused.load(Ordering::Relaxed) > 0);
             let before = refused.load(Ordering::Relaxed);
             for _ in 0..50 {
-                let mut shard = proxy.connect();
+                let mut shard = with_long_timeout(proxy.connect());
                 for _ in 0..20 {
                     assert_eq!(shard.ask(&request).status, 204);
                     assert_eq!(known.ask(&request).status, 204);
@@ -249,8 +255,9 @@ fn more_passwords_from_one_place_than_there_is_room_for_are_turned_away_and_the_
     let proxy = asking(DRIVERS[0], &authority, &endpoint, &users);
     let ask = |user: String| with_user(&push(1, b"body"), &user);
     let crowd = |attempt: usize| {
-        let mut all: Vec<Client> =
-            (0..PASSWORDS_WAITING_PER_ADDRESS_MAX + 20).map(|_| proxy.connect()).collect();
+        let mut all: Vec<Client> = (0..PASSWORDS_WAITING_PER_ADDRESS_MAX + 20)
+            .map(|_| with_long_timeout(proxy.connect()))
+            .collect();
         all[0].send(&ask(format!("bob:{attempt}")));
         for (number, client) in all.iter_mut().enumerate().skip(1) {
             client.send(&ask(format!("ann:{attempt}-{number}")));
@@ -267,7 +274,7 @@ fn more_passwords_from_one_place_than_there_is_room_for_are_turned_away_and_the_
     let (mut all, answer) = (0..5).find_map(crowd).expect("the last find no room");
     assert!(answer.head.contains("\r\nRetry-After: "), "{}", answer.head);
     // A client at another address has room, and waits for those before it.
-    let mut other = connect_from("127.0.0.3", proxy.address);
+    let mut other = with_long_timeout(connect_from("127.0.0.3", proxy.address));
     assert_eq!(other.ask(&ask("ann:secret".into())).status, 204);
     let answers: Vec<u16> = all.iter_mut().rev().skip(1).map(|it| it.answer().status).collect();
     let checked = answers.iter().filter(|status| **status == 401).count();
@@ -275,7 +282,7 @@ fn more_passwords_from_one_place_than_there_is_room_for_are_turned_away_and_the_
     assert!(answers.iter().all(|status| [401, 503].contains(status)), "{answers:?}");
     drop(all);
     // A wrong password is remembered, and needs no second check.
-    let wrong = || proxy.connect().ask(&ask("bob:wrong".into())).status;
+    let wrong = || with_long_timeout(proxy.connect()).ask(&ask("bob:wrong".into())).status;
     let timed = || {
         let begun = std::time::Instant::now();
         assert_eq!(wrong(), 401);

@@ -203,6 +203,7 @@ fn bytes_over_tls_on_an_idle_connection_are_not_taken_for_an_answer() {
         let server = authority.server(&authority.sign("127.0.0.1"));
         let (written, has_written) = crossbeam::channel::unbounded();
         let secure = Secure::raw(server, move |stream, connection| {
+            stream.sock.set_nodelay(true).expect("a live socket");
             let mut unread = Vec::new();
             while let Some(got) = read_request(stream, &mut unread, connection) {
                 let path = got.head.split(' ').nth(1).unwrap_or_default().to_owned();
@@ -225,6 +226,7 @@ fn bytes_over_tls_on_an_idle_connection_are_not_taken_for_an_answer() {
             client.send(format!("GET /{number} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes());
             assert_eq!(client.answer_to("GET").body, format!("/{number}").into_bytes());
             has_written.recv_timeout(PATIENCE).expect("the endpoint has written more");
+            proxy.await_turn();
         }
         assert_eq!(proxy.count(Counter::EndpointConnections), 6);
         assert_eq!(proxy.count(Counter::EndpointRetried), 0, "none was written to again");
