@@ -88,6 +88,8 @@ impl Run {
             );
             if node_count > 1 {
                 line += &format!(" --cluster-bind {peer} --cluster-connect {}", peers.join(","));
+                // The balancer closes idle connections, and a batch waits as long as the default expiry.
+                line += " --health-expiry 10s";
             }
             let args = line.split(' ').chain(flags.iter().copied()).map(str::to_owned).collect();
             let (dir, name) = (dir.clone(), format!("node-{number}"));
@@ -200,6 +202,17 @@ impl Run {
         verdict
     }
 
+    fn assert_nothing_refused(&self) {
+        for cause in ["rejected", "denied", "refused"] {
+            let part = format!("cause=\"{cause}\"");
+            assert_eq!(
+                self.metric("highlander_source_samples_missed_total", &part),
+                0.0,
+                "{cause}"
+            );
+        }
+    }
+
     /// Sums the lines of a metric that contain `part`, over all nodes.
     fn metric(&self, name: &str, part: &str) -> f64 {
         let page = |(_, port): &(Proxy, u16)| http::get(*port, "/metrics").expect("its metrics");
@@ -211,11 +224,6 @@ impl Run {
 
 fn miss_different_things(name: &'static str, nodes: usize) {
     let mut run = Run::start(name, [&CALM[..], &FAILING, &CHANGING].concat(), nodes, &[]);
-    run.play_until(12);
-    run.before_storage.set_gate(Gate::Throttled);
-    run.play_until(17);
-    run.before_storage.set_gate(Gate::Open);
-    run.signals.explain(&["throttled"]);
     let verdict = run.finish();
     for job in ["flaky", "thirds", "unreachable"] {
         assert!(
@@ -223,6 +231,19 @@ fn miss_different_things(name: &'static str, nodes: usize) {
             "{job} needed one replica only"
         );
     }
+    assert!(run.metric("highlander_source_samples_filled_total", "") > 0.0);
+    run.assert_nothing_refused();
+}
+
+/// A 429 beside failing scrapes is left to the simulations: what it costs depends on the millisecond.
+fn throttle(name: &'static str, nodes: usize) {
+    let mut run = Run::start(name, CALM[..2].to_vec(), nodes, &[]);
+    run.play_until(2);
+    run.before_storage.set_gate(Gate::Throttled);
+    run.play_until(8);
+    run.before_storage.set_gate(Gate::Open);
+    run.signals.explain(&["throttled"]);
+    let verdict = run.finish();
     let [given, passed_on] = [&run.before_storage, &run.before_proxy].map(|recorder| {
         let throttled = recorder.record().into_values().flatten().filter(|it| it.status == 429);
         BTreeSet::from_iter(throttled.map(|it| it.answered_ms))
@@ -236,11 +257,7 @@ fn miss_different_things(name: &'static str, nodes: usize) {
     // The proxy's own retries may have saved all that the replica has dropped.
     let is_said = run.signals.statuses().iter().any(is_said);
     assert!(is_said || !verdict.has_throttled_losses(), "the dropped requests are a loss");
-    assert!(run.metric("highlander_source_samples_filled_total", "") > 0.0);
-    for cause in ["rejected", "denied", "refused"] {
-        let part = format!("cause=\"{cause}\"");
-        assert_eq!(run.metric("highlander_source_samples_missed_total", &part), 0.0, "{cause}");
-    }
+    run.assert_nothing_refused();
 }
 
 fn restart_in_turn_and_kill(name: &'static str, nodes: usize) {
@@ -261,6 +278,16 @@ fn replicas_that_miss_different_things_are_stored_whole_and_once() {
 #[test]
 fn replicas_that_miss_different_things_are_stored_whole_and_once_by_two_nodes() {
     miss_different_things("merge-scenes-cluster", 2);
+}
+
+#[test]
+fn a_429_reaches_the_replica_and_costs_only_what_that_drops() {
+    throttle("merge-throttled", 1);
+}
+
+#[test]
+fn a_429_is_relayed_to_the_replica_and_costs_only_what_that_drops() {
+    throttle("merge-throttled-cluster", 2);
 }
 
 #[test]
