@@ -29,8 +29,16 @@ fn run(folder: &Path, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_highlander"));
     // An `https://` endpoint needs a trusted certificate, and this system may have none.
     let authority = Authority::new();
-    command.env("SSL_CERT_FILE", authority.ca_file().expect("it has a file"));
-    command.current_dir(folder).args(args).output().expect("it was built")
+    trusting(&mut command, &authority)
+        .current_dir(folder)
+        .args(args)
+        .output()
+        .expect("it was built")
+}
+
+fn trusting<'c>(command: &'c mut Command, authority: &Authority) -> &'c mut Command {
+    let file = authority.ca_file().expect("it has a file");
+    command.env("SSL_CERT_FILE", file).env_remove("SSL_CERT_DIR")
 }
 
 fn stderr(output: &Output) -> String {
@@ -95,6 +103,17 @@ fn a_stanza_moves_as_it_is_with_a_line_for_the_senders_keys_and_one_for_a_variab
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "is slow unoptimised")]
 fn cut_or_changed_anywhere_a_file_is_read_or_refused_in_single_lines() {
+    // Each `https://` endpoint loads the trusted certificates, and the system's would take minutes in all. Only
+    // another process can have other variables.
+    const WITHIN: &str = "HIGHLANDER_CHECK_WITHIN";
+    if std::env::var_os(WITHIN).is_none() {
+        let authority = Authority::new();
+        let mut again = Command::new(std::env::current_exe().expect("it runs"));
+        again.args(["--include-ignored", "check::cut_or_changed_anywhere"]).env(WITHIN, "1");
+        let output = trusting(&mut again, &authority).output().expect("it runs");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        return assert!(output.status.success() && printed.contains(" 1 passed"), "{printed}");
+    }
     let mut count = 0;
     let mut parse = |bytes: &[u8]| {
         count += 1;

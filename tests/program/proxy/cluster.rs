@@ -50,6 +50,8 @@ fn mirror(endpoint: SocketAddr, ports: &[u16], place: usize) -> Proxy {
     Proxy::with("epoll", endpoint, |cli| {
         node(ports, place)(cli);
         cli.cluster_mode = Some("mirror".into());
+        // A source of these tests is silent at one node while it waits for the other.
+        cli.health_expiry = Some("4s".into());
     })
 }
 
@@ -495,9 +497,12 @@ fn mirrored_the_one_that_takes_the_lead_has_what_a_dead_source_and_its_standby_p
         push(&nodes, "b", scrape * 1000 + 300, 2.0);
     }
     assert!(nodes.iter().all(|node| count(node, Counter::Relayed) == 0));
-    let held = nodes.iter().map(|node| count(node, Counter::Held)).collect::<Vec<_>>();
-    let leader = held.iter().position(|held| *held == 10).expect("it forwards the other ten");
-    assert_eq!(held[1 - leader], 20);
+    let of_a = Vec::from_iter((0..10).map(|scrape| (at + scrape * 1000, 1.0)));
+    until("the leader has sent the promoted source's scrapes", || stored(&endpoint).len() >= 10);
+    assert_eq!(stored(&endpoint), of_a);
+    let leader =
+        nodes.iter().position(|it| count(it, Counter::LeadChanges) == 1).expect("one leads");
+    assert_eq!(count(&nodes[1 - leader], Counter::Held), 20);
     // The promoted source and the leader die at once, before the leader has noticed.
     let mut nodes = Vec::from(nodes);
     nodes.remove(leader).running.stop();
@@ -508,9 +513,8 @@ fn mirrored_the_one_that_takes_the_lead_has_what_a_dead_source_and_its_standby_p
     let mut stored = stored(&endpoint);
     stored.sort_by_key(|it| it.0);
     stored.dedup();
-    let expected = (0..10).map(|scrape| (at + scrape * 1000, 1.0));
     // The dead source has delivered the last round, so that of the standby is covered.
-    let expected = expected.chain((10..15).map(|scrape| (at + scrape * 1000 + 300, 2.0)));
+    let expected = of_a.into_iter().chain((10..15).map(|scrape| (at + scrape * 1000 + 300, 2.0)));
     assert_eq!(stored, expected.collect::<Vec<_>>());
     nodes.remove(0).running.stop();
 }
