@@ -12,3 +12,4 @@ remote_write:
     name: "a\u202eb"
 min_coverage: 0.8
 web.listen-address: 9091
+cluster_advertise: 10.0.0.1
