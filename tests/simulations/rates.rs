@@ -38,6 +38,8 @@ const CEILINGS: &[(&str, [u64; 5])] = &[
     ("cluster, scaling",       [      0,       0,       0,       0,       0]),
     ("cluster, two deaths",    [ 82_838,   1_490,   9_055,       0,       0]),
     ("cluster, all killed",    [    661,     644,     680,       0,       0]),
+    ("cluster, silence",       [999_999, 999_999, 999_999,       0,       0]),
+    ("cluster, empty nodes",   [999_999, 999_999, 999_999,       0,       0]),
 ];
 
 /// Other seeds may have twice the ceiling and this much more, since one long outage can outweigh a

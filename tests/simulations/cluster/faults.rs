@@ -22,6 +22,12 @@ impl World {
             Fault::Terminate(place) => self.terminate(place),
             Fault::Kill(place) => self.kill(place),
             Fault::KillAll => (0..self.plan.nodes).for_each(|place| self.kill(place)),
+            Fault::WipeAll => {
+                for place in 0..self.plan.nodes {
+                    self.kill(place);
+                    self.places[place].folder = None;
+                }
+            }
             Fault::Vanish(place) => {
                 self.bury(place);
                 self.places[place].has_vanished = true;

@@ -85,6 +85,18 @@ fn the_hold_dir_outlasts_the_death_of_all_nodes_in_an_outage() {
 }
 
 #[test]
+fn the_ledger_outlasts_minutes_in_which_all_sources_are_silent() {
+    let run = |seed| World::new(Plan::with_silence(seed)).run();
+    CLUSTER.assert_world("cluster, silence", SEEDS / 4, run);
+}
+
+#[test]
+fn nodes_that_return_empty_take_the_backlog_of_each_replica() {
+    let run = |seed| World::new(Plan::with_empty_nodes(seed)).run();
+    CLUSTER.assert_world("cluster, empty nodes", SEEDS / 4, run);
+}
+
+#[test]
 fn seeds_that_have_stalled_the_promoted_source_or_lost_a_sample_of_it_do_so_no_more() {
     let plans = [
         // A mirror transfers a sample that its source then repeats at the leader.

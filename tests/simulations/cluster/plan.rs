@@ -52,6 +52,8 @@ pub enum Fault {
     KillBoth,
     /// The processes of all nodes are killed.
     KillAll,
+    /// Like `KillAll`, and the nodes lose their `--hold-dir` too.
+    WipeAll,
     /// The next node that is about to send a request stands still before that, for so long.
     StopSender(u64),
 }
@@ -282,6 +284,54 @@ impl Plan {
             (killed + dice.between(300, 3_000), Fault::Mend),
             (plan.calm, Fault::Endpoint(Mood::Well)),
         ];
+        plan
+    }
+
+    /// The replicas restart one after the other, and are then all silent for minutes, as while they
+    /// read their WAL. A node may be restarted meanwhile.
+    pub fn with_silence(seed: u64) -> Plan {
+        let mut plan = Plan {
+            faults: Vec::new(),
+            judged_from: FIRST as i64,
+            ..Plan::of(seed, Mutation::None)
+        };
+        let dice = &mut plan.dice;
+        let silent = FIRST + 40_000;
+        // Now and then it outlasts the 11 minutes for which a ledger keeps an ended series.
+        let back = silent + if dice.chance(3) { 800_000 } else { dice.between(60_000, 180_000) };
+        for replica in 0..plan.sources.len() {
+            let stop = silent - dice.between(0, 30_000);
+            plan.faults.extend([
+                (stop, Fault::Crash(replica, dice.one_of(&[Queue::Lost, Queue::Kept]))),
+                (stop, Fault::Isolate(replica)),
+                (stop + dice.between(500, 10_000), Fault::Restart(replica)),
+                (back + dice.between(0, 20_000), Fault::Reach(replica)),
+            ]);
+        }
+        if dice.chance(30) {
+            let place = dice.between(0, plan.nodes as u64 - 1) as usize;
+            plan.faults.push((dice.between(silent, back), Fault::Terminate(place)));
+        }
+        plan.calm = back + 20_000;
+        plan
+    }
+
+    /// All nodes are away for long, and return with an empty directory. Mostly a replica restarts
+    /// meanwhile, and loses its backlog.
+    pub fn with_empty_nodes(seed: u64) -> Plan {
+        let mut plan = Plan { judged_from: FIRST as i64, ..Plan::of(seed, Mutation::None) };
+        let dice = &mut plan.dice;
+        let gone = FIRST + dice.between(10_000, 20_000);
+        plan.calm = gone + dice.between(20_000, 180_000);
+        plan.faults = vec![(gone, Fault::WipeAll), (plan.calm, Fault::Revive)];
+        if dice.chance(70) {
+            let replica = dice.between(0, plan.sources.len() as u64 - 1) as usize;
+            let stop = dice.between(gone, plan.calm - 3_000);
+            plan.faults.extend([
+                (stop, Fault::Crash(replica, Queue::Lost)),
+                (stop + dice.between(500, 3_000), Fault::Restart(replica)),
+            ]);
+        }
         plan
     }
 
