@@ -333,6 +333,7 @@ fn remedy(refusal: Refusal, health: EndpointHealth) -> Option<&'static str> {
         Refusal::RelayTokenForeign => {
             Some("give all nodes the same --cluster-key-file and --cluster-name")
         }
+        Refusal::RateLimited(_) => Some("raise that limit, or send less"),
         Refusal::EndpointPauses(_) => Some("see what the endpoints answer"),
         Refusal::Behind | Refusal::Ahead => Some(match health {
             EndpointHealth::Down => "see what the endpoints answer",

@@ -35,6 +35,8 @@ pub struct EndpointSetting {
     /// TLS after a redirect to https, if the URL itself is not https.
     pub redirect_tls: TlsSetting,
     pub follow_redirects: bool,
+    /// A source gets 503 for this endpoint's 429, while its samples are fresh.
+    pub retries_rate_limits: bool,
     /// Timeout that applies separately to connecting, sending a request and awaiting the response.
     pub remote_timeout: Millis,
     /// Whether requests are sent directly or through a queue on disk.
@@ -89,6 +91,7 @@ impl EndpointSetting {
             tls: None,
             redirect_tls: TlsSetting::default(),
             follow_redirects: true,
+            retries_rate_limits: true,
             remote_timeout: TIMEOUT,
             delivery: Delivery::Direct,
             out_of_order: OutOfOrder::Refused,

@@ -33,6 +33,7 @@ const KEYS: &[&str] = &[
     "delivery",
     "queue",
     "out_of_order",
+    "retry_rate_limits",
 ];
 
 /// Error message for a key that would change the data, which only the sending Prometheus can do.
@@ -132,6 +133,7 @@ fn endpoint(
         reject_short_timeout(&section.path("remote_timeout"), remote_timeout, faults);
     }
     let tls = endpoint_tls(section, &at, named, faults);
+    let retry_rate_limits = section.text("retry_rate_limits", faults);
     let follow_redirects = section.text("follow_redirects", faults);
     EndpointSetting {
         name: name(section, faults).unwrap_or_else(|| at.name.clone()),
@@ -140,6 +142,11 @@ fn endpoint(
         follow_redirects: faults.choice(
             &section.path("follow_redirects"),
             &follow_redirects,
+            &[("true", true), ("false", false)],
+        ),
+        retries_rate_limits: faults.choice(
+            &section.path("retry_rate_limits"),
+            &retry_rate_limits,
             &[("true", true), ("false", false)],
         ),
         authorization,

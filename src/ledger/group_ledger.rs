@@ -18,6 +18,7 @@ mod intake;
 mod invariants;
 mod losses;
 mod overtaking;
+mod rate_limit;
 pub mod transfer;
 
 use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};

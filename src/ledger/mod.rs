@@ -56,7 +56,7 @@
 //! | What is the interval of a series? | [`state::intervals`] |
 //! | How far has a source progressed? | [`state::sources`], [`state::progress`], [`state::clocks`] |
 //! | Where are samples held? | [`state::held`], [`state::link`] |
-//! | What follows a 5xx or a 429? | `group_ledger/failures.rs`, [`state::retries`] |
+//! | What follows a 5xx or a 429? | `group_ledger/failures.rs`, `group_ledger/rate_limit.rs`, [`state::retries`] |
 //! | When is a request refused with 503? | `group_ledger/admission.rs`, [`io::memory`] |
 //! | How does another node take over? | [`group_ledger::transfer`], [`io::driver::transfer`] |
 //! | What happens to a late sample? | [`state::gaps`] |

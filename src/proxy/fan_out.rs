@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
-use crate::base::time::Millis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
 use crate::ledger::group_ledger::{Answer, LimitKind};
@@ -49,7 +49,8 @@ pub type SourceAnswer = Result<Option<(UpstreamConn, AnswerHead)>, Refusal>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryOwner {
     Source,
-    Ledger,
+    /// Before this deadline the source gets a 503, and so retries a rate limit itself.
+    Ledger(Option<UnixMillis>),
 }
 
 /// A boxed future that need not be `Send`.
@@ -179,11 +180,15 @@ fn worst_answer(
     let answer = match pause.filter(|_| pause > worst.retry_after) {
         Some(pause) => {
             discard(context, worst.answer);
-            Err(Refusal::EndpointPauses(u32::try_from(pause.0.div_ceil(1000)).unwrap_or(u32::MAX)))
+            Err(Refusal::EndpointPauses(whole_seconds(pause)))
         }
         None => worst.answer,
     };
     FanOutResult { answer, outcome }
+}
+
+fn whole_seconds(pause: Millis) -> u32 {
+    u32::try_from(pause.0.div_ceil(1000)).unwrap_or(u32::MAX)
 }
 
 /// Combines a request's outcomes at two endpoints.
@@ -252,9 +257,24 @@ impl EndpointResult {
         retry_owner: RetryOwner,
     ) -> EndpointResult {
         let retry_after = delivery.retry_after(to);
+        let is_throttled = delivery.status() == Some(WriteStatus::Throttled);
+        let quota = if is_throttled {
+            LimitKind::from_error_message(&delivery.message())
+        } else {
+            LimitKind::Rate
+        };
+        if is_throttled
+            && to.endpoint().retries_rate_limits
+            && let RetryOwner::Ledger(deadline) = retry_owner
+            && let Answer::Failed { retry_after: Some(pause) } =
+                (Answer::Throttled { retry_after, quota })
+                    .for_sender(deadline, to.context.clock.unix_now())
+        {
+            return EndpointResult::rate_limited(delivery, to, request, pause);
+        }
         let cause = match (delivery.status(), &delivery.result) {
             (None, Err(error)) => error.is_final().then_some(LossCause::Rejected),
-            (Some(WriteStatus::Throttled), _) if retry_owner == RetryOwner::Ledger => {
+            (Some(WriteStatus::Throttled), _) if retry_owner != RetryOwner::Source => {
                 to.on_throttling(request, delivery.message());
                 None
             }
@@ -270,10 +290,7 @@ impl EndpointResult {
             }
             (Some(_), _) => to.on_ended(request),
         }
-        let quota = match delivery.status() {
-            Some(WriteStatus::Throttled) => LimitKind::from_error_message(&delivery.message()),
-            Some(_) | None => LimitKind::Rate,
-        };
+
         let Delivery { result, invalid_samples } = delivery;
         EndpointResult {
             answer: result.map_err(refusal_for_send_error),
@@ -281,6 +298,19 @@ impl EndpointResult {
             retry_after,
             quota,
         }
+    }
+
+    /// Replaces a 429 by a 503, so that the source keeps the request.
+    fn rate_limited(
+        delivery: Delivery,
+        to: Recipient<'_>,
+        request: &WriteRequest,
+        pause: Millis,
+    ) -> EndpointResult {
+        to.on_failed(request, WaitingPlace::Source, delivery.message(), Some(pause));
+        discard(to.context, delivery.result.map_err(refusal_for_send_error));
+        let refusal = Refusal::RateLimited(whole_seconds(pause));
+        EndpointResult { retry_after: Some(pause), ..EndpointResult::own(Err(refusal)) }
     }
 
     /// Wraps a result that did not come from an endpoint: a queue's, or our own refusal.

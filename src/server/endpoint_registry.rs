@@ -157,6 +157,7 @@ impl EndpointRegistry {
             config_version: ConfigVersion(self.config_versions),
             name: setting.name.clone(),
             is_trial: setting.is_trial,
+            retries_rate_limits: setting.retries_rate_limits,
             route: Arc::new(setting.route(&config.instance_id)),
             credentials,
             way_out,

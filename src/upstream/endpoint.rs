@@ -37,6 +37,8 @@ pub struct Endpoint {
     pub name: String,
     /// `--remote none`: every request succeeds, and nothing is sent.
     pub is_trial: bool,
+    /// A source gets 503 for this endpoint's 429, while its samples are fresh.
+    pub retries_rate_limits: bool,
     /// Rewrites the heads of requests for this endpoint.
     pub route: Arc<Route>,
     /// Supplies credentials that an issuer renews, such as OAuth tokens, if any are configured.
@@ -477,6 +479,7 @@ mod tests {
         let endpoint = |number, config_version, seconds: u64| {
             Arc::new(Endpoint {
                 is_trial: false,
+                retries_rate_limits: true,
                 id: EndpointId(number),
                 config_version: ConfigVersion(config_version),
                 name: number.to_string(),

@@ -8,7 +8,8 @@
 //! | a standby's | retried. Once the endpoints have taken other requests meanwhile, the promoted source's samples overtake them. If those are stored, the standby's are given up |
 //! | the promoted source's, acknowledged | retried for good, as it would retry them itself. They block their own series, until an operator skips them |
 //!
-//! Most senders drop a request after a 429. The ledger retries it until the sender moves on, and
+//! A short rate limit reaches the sender as a 503, see `rate_limit.rs`. Most senders drop a request
+//! after a 429 that does reach them. The ledger retries it until the sender moves on, and
 //! then gives it up. It still covers its rounds: the storage may have it, and has asked for less.
 //!
 //! Each request has its own pause. A pause of the group would delay requests that the endpoints take.

@@ -185,6 +185,8 @@ pub struct Outgoing {
     pub content: OutgoingContent,
     /// How long the request is retried if the endpoints refuse its credentials.
     pub denial_timeout: DenialTimeout,
+    /// See [`GroupLedger::retry_deadline`]. `None` unless the source awaits the response.
+    pub retry_deadline: Option<UnixMillis>,
     /// Tells the driver what the response refers to.
     ticket: Ticket,
 }
@@ -580,7 +582,9 @@ impl LedgerDriver {
                 has_metadata,
             }),
         };
-        let outgoing = goes.then(|| forwarded(&body, content, batch));
+        let retry_deadline = batch.as_ref().and_then(|it| self.ledger.retry_deadline(it));
+        let outgoing =
+            goes.then(|| Outgoing { retry_deadline, ..forwarded(&body, content, batch) });
         self.keep(id, body);
         IntakeOutcome::Taken { outgoing, is_held, paced: is_paced.then_some(id) }
     }
@@ -696,7 +700,14 @@ impl LedgerDriver {
                 ..OwnedSelection::default()
             });
             let (denial_timeout, ticket) = (DenialTimeout::None, Ticket::Exemplars);
-            return Some(Outgoing { source, request, content, denial_timeout, ticket });
+            return Some(Outgoing {
+                source,
+                request,
+                content,
+                denial_timeout,
+                retry_deadline: None,
+                ticket,
+            });
         }
         let first = self.first_unread().filter(|_| now >= self.unread_due)?;
         let body = self.unread.remove(first)?;
@@ -846,6 +857,7 @@ impl HeldBody {
             request: self.request.clone(),
             content,
             denial_timeout,
+            retry_deadline: None,
             ticket,
         }
     }

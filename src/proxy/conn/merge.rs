@@ -217,8 +217,9 @@ impl SourceConn {
                 || core.journal.copies == Some(ClusterMode::Mirror)
                 || !has_single_source(seat));
         let recorded_for = is_recorded.then(|| resolver.source());
+        let retry_owner = RetryOwner::Ledger(outgoing.retry_deadline);
         let FanOutResult { answer, outcome } =
-            fan_out::send(core, slot, seat, recorded_for, (request, RetryOwner::Ledger)).await;
+            fan_out::send(core, slot, seat, recorded_for, (request, retry_owner)).await;
         self.yield_if_catching_up().await;
         core.lock(&resolver.ledger().ledger).await.on_answer(outgoing, outcome, core.moment());
         let answer = match answer {

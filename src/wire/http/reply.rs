@@ -52,6 +52,8 @@ pub enum Refusal {
     EndpointLacksCredentials,
     /// One endpoint has failed, and another asks for a pause of so many seconds.
     EndpointPauses(u32),
+    /// An endpoint has answered 429, and the source is to retry after so many seconds.
+    RateLimited(u32),
     /// The endpoint accepts only remote write 1.0, and the request can't be decoded for conversion.
     EndpointTakesVersion1,
     /// The bodies under way occupy all memory that is allowed for them.
@@ -129,6 +131,7 @@ impl Refusal {
             Refusal::EndpointTimedOut => (504, "the endpoint did not answer in time"),
             Refusal::EndpointRedirects => (502, "the endpoint redirects: its url must be the last"),
             Refusal::EndpointLacksCredentials => (503, "there are no credentials for the endpoint"),
+            Refusal::RateLimited(_) => (503, "an endpoint is at its rate limit, and answers 429"),
             Refusal::EndpointPauses(_) => (503, "one endpoint fails, and another asks for a pause"),
             Refusal::EndpointTakesVersion1 => (
                 415,
@@ -201,6 +204,7 @@ impl Refusal {
             | Refusal::EndpointRedirects
             | Refusal::EndpointLacksCredentials
             | Refusal::EndpointPauses(_)
+            | Refusal::RateLimited(_)
             | Refusal::EndpointTakesVersion1
             | Refusal::PromotionChanged
             | Refusal::Behind
@@ -226,7 +230,7 @@ impl Refusal {
         let (status, why) = self.status();
         let mut text = format!("HTTP/1.1 {status} {}\r\nDate: {date}\r\n", reason_phrase(status));
         let retry_after_seconds = match self {
-            Refusal::EndpointPauses(seconds) => *seconds,
+            Refusal::EndpointPauses(seconds) | Refusal::RateLimited(seconds) => *seconds,
             _ => retry_after_seconds,
         };
         if status == 503 {

@@ -118,6 +118,8 @@ impl Node {
     /// Handles the endpoint's answer, or its absence.
     pub fn on_returned(&mut self, number: u64, answer: Answer) {
         let Some(job) = self.requests.jobs.remove(&number) else { return };
+        let retry_deadline = job.outgoing.as_ref().and_then(|it| it.retry_deadline);
+        let answer = answer.for_sender(retry_deadline, self.unix_now());
         let status = match answer {
             Answer::Stored => 204,
             Answer::Rejected => 400,

@@ -179,6 +179,8 @@ pub struct Plan {
     pub slow_percent: u64,
     pub hold_window: u64,
     pub gap_wait: u64,
+    /// The endpoint's `retry_rate_limits`.
+    pub retries_rate_limits: bool,
     /// The longest Retry-After of a 429. The senders do not heed it.
     pub retry_after: u64,
     pub out_of_order: OutOfOrder,
@@ -230,6 +232,7 @@ impl Plan {
             slow_percent: 0,
             hold_window: dice.one_of(&[60_000, 120_000]),
             gap_wait: 600_000,
+            retries_rate_limits: !seed.is_multiple_of(5),
             retry_after: 2_000,
             out_of_order: dice.one_of(&[
                 OutOfOrder::Refused,

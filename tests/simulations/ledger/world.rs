@@ -179,7 +179,18 @@ impl<'p> World<'p> {
         }
     }
 
+    /// Returns the reply that a waiting sender gets: a short rate limit becomes a 503 of the proxy's.
+    fn for_sender(&mut self, batch: &Batch, tried: Try, reply: Reply) -> Reply {
+        let deadline = self.ledger.retry_deadline(batch).filter(|_| self.plan.retries_rate_limits);
+        let answer = reply.answer.for_sender(deadline, UnixMillis(self.now as i64));
+        if answer != reply.answer {
+            self.record.refusals.entry((tried.replica, tried.shard)).or_default().push(self.now);
+        }
+        Reply { answer, ..reply }
+    }
+
     fn on_answered(&mut self, batch: Batch, tried: Option<Try>, reply: Reply) {
+        let reply = tried.map_or(reply, |it| self.for_sender(&batch, it, reply));
         let ((replica, points), request, now) = (self.points_of(&batch), batch.request, self.now);
         let (is_poison, status) =
             (matches!(reply.fault, Some(Fault::Poisoned(..))), reply.status());
