@@ -26,7 +26,9 @@ use crate::admin;
 use crate::admin::reloads::ReloadStatus;
 use crate::admin::reporter::{self, ReporterThread};
 use crate::admin::state::{AdminState, Upstreams};
-use crate::base::limits::{ENDPOINTS_EVER_MAX, HOLD_WRITE_DEADLINE, RESTART_PROMOTION_GRACE};
+use crate::base::limits::{
+    ENDPOINTS_EVER_MAX, HOLD_WRITE_DEADLINE, RESTART_PROMOTION_GRACE, STANDBY_REMEMBERED,
+};
 use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::io::cluster_sync::ClusterSync;
@@ -147,6 +149,7 @@ pub fn start_with(
     if let Some(loss) = recovery.as_mut().and_then(|it| it.loss.take()) {
         losses.add_uncounted(loss);
     }
+    expect_earlier_groups(&state, &ledgers.context, clock);
     let mut reader = ledgers.context.body_reader(config.decoded_bytes_max);
     for (seat, source, record, time) in inherited {
         let at = Moment { now: clock.now(), unix_now: time };
@@ -408,6 +411,15 @@ fn reserved_groups(state: &Option<StateFile>, clock: Clock) -> ReservedPromotion
         groups: groups.collect(),
         until: clock.now().after(RESTART_PROMOTION_GRACE),
     }
+}
+
+/// Has the status miss the groups of the last process, unless they push again.
+fn expect_earlier_groups(state: &Option<StateFile>, context: &LedgerContext, clock: Clock) {
+    let known = state.iter().flat_map(StateFile::progress).map(|(name, _)| name.clone());
+    let (losses, recent) = (context.losses.all(), clock.unix_now().before(STANDBY_REMEMBERED));
+    let silences = losses.iter().filter(|it| it.noted.is_none() && it.from > recent);
+    let silent = silences.filter_map(|it| it.group.as_ref().map(GroupName::of_labels));
+    known.chain(silent).for_each(|name| context.groups.on_missed(name, clock.now()));
 }
 
 /// Returns each group's progress before the restart, from the state file. The file is updated once

@@ -1,5 +1,5 @@
 //! Actions of operators: promote or pin a source, drain one for maintenance, transfer the lead,
-//! reload, skip a request in a queue or a group's held samples, acknowledge losses.
+//! reload, skip a request in a queue or a group's held samples, acknowledge losses, retire a group.
 //!
 //! The promoted source is not changed here. A request is stored in the group, and
 //! [`crate::proxy::ticker`] carries it out at its next 100 ms tick. No sample is lost, because the
@@ -48,6 +48,8 @@ pub enum Action {
     Skip,
     /// Takes the listed losses out of the headline.
     Acknowledge,
+    /// Forgets a silent group, which is gone for good.
+    Retire,
 }
 
 impl Action {
@@ -61,6 +63,7 @@ impl Action {
             b"/-/reload" => Some(Action::Reload),
             b"/-/skip" => Some(Action::Skip),
             b"/-/acknowledge" => Some(Action::Acknowledge),
+            b"/-/retire" => Some(Action::Retire),
             _ => None,
         }
     }
@@ -86,6 +89,7 @@ pub fn run_action(
         Action::TransferLead => transfer_lead(&arguments, state, who),
         Action::Skip => skip(&arguments, state, who),
         Action::Acknowledge => acknowledge(&arguments, state, who),
+        Action::Retire => retire(&arguments, state, who),
         Action::Reload if arguments.has_any_argument() => {
             refuse(PageStatus::BadRequest, "all of the configuration is read, or nothing")
         }
@@ -467,6 +471,28 @@ fn acknowledge(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -
     };
     state.log.info(&format!("{who} has {message}"));
     Ok((PageStatus::Ok, message))
+}
+
+/// Retires the named group, or else the default one. Only another node may know the group.
+fn retire(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
+    if arguments.source.is_some() {
+        return refuse(PageStatus::BadRequest, "only a whole group can be retired");
+    }
+    let [tenant, group] =
+        [&arguments.tenant, &arguments.group].map(|it| it.as_deref().unwrap_or_default().into());
+    let name = GroupName { tenant, group };
+    let (called, known) = (describe_group(&name), state.groups.all().get(&name).cloned());
+    let seats = known.map(|it| state.groups.seats_of(&it)).unwrap_or_default();
+    if seats.iter().any(|seat| seat.view().promoted.is_some()) {
+        return refuse(PageStatus::Conflict, format!("{called} still has a source"));
+    }
+    let is_lost = state.groups.lost_groups().iter().any(|it| it.name == name);
+    if seats.is_empty() && !is_lost && state.cluster.is_none() {
+        return refuse(PageStatus::NotFound, format!("{called} is not known here"));
+    }
+    state.ledgers.context.losses.retire(name.labels(), state.clock.unix_now());
+    state.log.info(&format!("{who} has retired {called}"));
+    Ok((PageStatus::Ok, format!("{called} is retired, unless a source pushes again")))
 }
 
 /// Skips in the named group or queue. If neither is named, a queue is meant if there is one.

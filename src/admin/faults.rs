@@ -6,9 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::admin::state::{
-    AdminState, EndpointQueue, GroupsByName, core_tick_age, describe_group, group_labels,
-};
+use crate::admin::state::{AdminState, EndpointQueue, GroupsByName, core_tick_age, describe_group};
 use crate::admin::{completeness, flow, group_faults, losses, waiting};
 use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND_AFTER};
 use crate::base::text::plain;
@@ -149,7 +147,7 @@ impl FaultKind {
 
     /// Creates a fault of this kind that concerns `group`.
     fn fault_in(self, group: &GroupState, text: String) -> Fault {
-        Fault { group: Some(group_labels(&group.name)), ..self.fault(text) }
+        Fault { group: Some(group.name.labels()), ..self.fault(text) }
     }
 }
 
@@ -266,7 +264,9 @@ impl AdminState {
         let last: HashMap<&GroupName, &HandoverRecord> =
             records.iter().map(|record| (&record.group, record)).collect();
         let mut faults: Vec<Fault> = leaderless(&groups).into_iter().collect();
-        let lost = self.groups.lost_groups();
+        // After a start, the groups of the last process get time to return.
+        let are_due = now >= self.ledgers.context.settings.load().expiry.longest();
+        let lost = if are_due { self.groups.lost_groups() } else { Vec::new() };
         let lost = lost.iter().filter_map(|group| group_faults::lost_group(group, now));
         faults.extend(lost.map(|text| NothingPromoted.fault(text)));
         faults.extend(faults_of_kind(&groups, NothingPromoted, |it| {

@@ -3,12 +3,13 @@
 //! A 503 alone suggests a failing storage. So each message says whether the endpoints take
 //! requests, and sends the operator to the storage only if its latest requests have all failed.
 
+use crate::admin::command::ctl_command;
 use crate::admin::group_faults::describe_sources;
-use crate::admin::state::{describe_group, lossy_text, source_name};
+use crate::admin::state::{describe_group, source_name};
 use crate::base::text::counted;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
-use crate::election::source::{GroupName, SourceId};
+use crate::election::source::SourceId;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::reports::refused::RefusedSamples;
@@ -39,7 +40,7 @@ pub fn promoted_refusal(
             },
             format!(
                 "this ends when those are stored; if they will never be, give them up with: {}",
-                skip_command(&seat.name)
+                ctl_command("skip", &seat.name)
             ),
         ),
         Hindrance::Memory => (
@@ -82,7 +83,7 @@ pub fn refused_samples(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> 
             describe_source(seat, *source)?,
             describe_group(&seat.name),
             example.unwrap_or_default(),
-            skip_command(&seat.name)
+            ctl_command("skip", &seat.name)
         ))
     };
     ledger.refused.iter().filter_map(sentence).collect()
@@ -98,36 +99,5 @@ fn describe_standbys(seat: &GroupState, standbys: &[SourceId]) -> String {
     match Vec::from_iter(known.map(|it| source_name(&it))) {
         names if names.is_empty() => "a standby that is expected back".into(),
         names => format!("standby {}", describe_sources(names)),
-    }
-}
-
-/// Returns the command that gives up a group's refused samples.
-fn skip_command(GroupName { tenant, group }: &GroupName) -> String {
-    let tenant = (!tenant.is_empty()).then(|| format!(" --tenant {}", shell_word(tenant)));
-    format!("highlander ctl skip --group {}{}", shell_word(group), tenant.unwrap_or_default())
-}
-
-/// Quotes a name for a shell. Senders choose the names, and operators paste the command.
-fn shell_word(name: &[u8]) -> String {
-    // In fish a backslash escapes even within single quotes.
-    let quoted = |sign: char| match sign {
-        '\'' | '\\' => format!("'\\{sign}'"),
-        _ => sign.into(),
-    };
-    format!("'{}'", lossy_text(name).chars().map(quoted).collect::<String>())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_names_in_a_command_stay_one_word_each() {
-        assert_eq!(skip_command(&GroupName::default()), "highlander ctl skip --group ''");
-        let name = GroupName { tenant: (*b"a b").into(), group: (*br"it's $x\").into() };
-        assert_eq!(
-            skip_command(&name),
-            r"highlander ctl skip --group 'it'\''s $x'\\'' --tenant 'a b'"
-        );
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::admin::command::ctl_command;
 use crate::admin::state::{describe_group, source_name};
 use crate::base::limits::HANDOVER_SLOW;
 use crate::base::limits::{SOURCE_MISSED_AFTER, STANDBY_REMEMBERED};
@@ -10,6 +11,7 @@ use crate::base::time::Millis;
 use crate::election::clock_offset::{ClockBasis, describe_clock_skew};
 use crate::election::group_state::{GroupState, LostGroup};
 use crate::election::group_view::{Cause, NodeRole};
+use crate::election::source::GroupName;
 use crate::election::source_state::SourceState;
 use crate::election::tenant_hints::Difference;
 use crate::ledger::io::driver::LedgerStatus;
@@ -31,19 +33,31 @@ pub fn nothing_promoted(group: &GroupState, now: Millis) -> Option<String> {
     let sources = group.sources();
     let heard = sources.all.iter().map(|source| source.presence());
     let heard = heard.filter(|presence| presence.last_heard != Millis(0));
-    let silence = heard.map(|presence| presence.silence(now)).min()?;
+    let silence = heard.map(|presence| presence.silence(now)).min();
+    let silence = silence.or(group.silence().map(|it| now.since(it.since)))?;
     (silence >= SOURCE_MISSED_AFTER).then(|| {
         let (place, silence) = (describe_group(&group.name), rounded(silence));
-        format!("nothing is promoted in {place}: none of its sources has pushed for {silence}")
+        let remedy = group.silence().map(|_| retire_advice(&group.name)).unwrap_or_default();
+        format!(
+            "nothing is promoted in {place}: none of its sources has pushed for {silence}{remedy}"
+        )
     })
 }
 
 /// Reports that a group has been forgotten because none of its sources pushes any more.
 pub fn lost_group(LostGroup { name, sources }: &LostGroup, now: Millis) -> Option<String> {
     (now.since(sources.since) < STANDBY_REMEMBERED).then(|| {
-        let (place, sources) = (describe_group(name), describe_sources(sources.names.clone()));
-        format!("nothing is promoted in {place}: {sources} are not heard any more {FORGOTTEN}")
+        let (place, remedy) = (describe_group(name), retire_advice(name));
+        let sources = match sources.names.is_empty() {
+            true => "its sources".into(),
+            false => describe_sources(sources.names.clone()),
+        };
+        format!("nothing is promoted in {place}: {sources} are not heard any more{remedy}")
     })
+}
+
+fn retire_advice(group: &GroupName) -> String {
+    format!("; if it is gone for good, run: {}", ctl_command("retire", group))
 }
 
 /// Reports an unusually slow hand-over, and what it is waiting for.

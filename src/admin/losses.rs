@@ -40,10 +40,8 @@ pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
             format!("{} and {}", counted(samples, "sample"), counted(requests, "more request"))
         }
     };
-    let group = loss.group.as_ref().map(|(tenant, group)| {
-        let name = GroupName { tenant: tenant.as_bytes().into(), group: group.as_bytes().into() };
-        format!(" of {}", describe_group(&name))
-    });
+    let group =
+        loss.group.as_ref().map(|it| format!(" of {}", describe_group(&GroupName::of_labels(it))));
     let endpoint = loss.endpoint.as_ref().map(|name| format!(" for endpoint '{name}'"));
     Some(format!("{count}{}{} {fate}", group.unwrap_or_default(), endpoint.unwrap_or_default()))
 }

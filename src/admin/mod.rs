@@ -5,6 +5,7 @@
 
 pub mod actions;
 mod badges;
+mod command;
 mod completeness;
 mod explain;
 pub mod faults;

@@ -12,7 +12,7 @@ use crate::admin::badges::{self, Badge, Severity, severity_json};
 use crate::admin::completeness::UNNAMED_TARGET;
 use crate::admin::faults::{self, Fault, FaultKind};
 use crate::admin::peers::ITEMS_MAX;
-use crate::admin::state::{AdminState, group_labels, list};
+use crate::admin::state::{AdminState, list};
 use crate::admin::{losses, waiting};
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
@@ -50,7 +50,7 @@ impl Overview {
         }
         let (losses_of, groups) = (losses::by_group(&losses), state.groups.all());
         let row = |group: &Arc<GroupState>| {
-            let labels = group_labels(&group.name);
+            let labels = group.name.labels();
             let mut badges = badges_of.remove(&labels).unwrap_or_default();
             badges
                 .extend(losses_of.get(&labels).into_iter().flatten().filter_map(|it| badge_of(it)));
@@ -73,8 +73,7 @@ impl Overview {
     pub fn report(&self, state: &AdminState) -> Value {
         let (mut counts, mut filled, mut targets) = (GroupCounts::default(), (0, 0), Vec::new());
         for (group, _) in self.rows.iter().filter(|(group, _)| group.parent_group.is_none()) {
-            let (ledger, (tenant, group)) =
-                (state.ledgers.status(group), group_labels(&group.name));
+            let (ledger, (tenant, group)) = (state.ledgers.status(group), group.name.labels());
             counts.received += ledger.totals.received;
             counts.stored += ledger.totals.stored;
             counts.covered += ledger.totals.covered;
@@ -113,7 +112,7 @@ impl Overview {
     /// restart the group may be gone or led elsewhere.
     fn leads_group(&self, labels: Option<&GroupLabels>) -> bool {
         let mut led = self.rows.iter().filter(|(group, _)| group.view().role == NodeRole::Leader);
-        led.any(|(group, _)| labels == Some(&group_labels(&group.name)))
+        led.any(|(group, _)| labels == Some(&group.name.labels()))
     }
 }
 

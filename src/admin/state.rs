@@ -29,7 +29,6 @@ use crate::runtime::log::Log;
 use crate::runtime::metrics::{AnswerClass, Counter, Counters};
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::known_sources::KnownSources;
-use crate::upstream::loss_list::GroupLabels;
 
 /// The shared state that the admin listener reads for status, metrics and operator actions.
 pub struct AdminState {
@@ -137,10 +136,6 @@ pub fn json_text(document: &Value) -> String {
 /// Returns the items of a JSON array, and none for any other value.
 pub fn list(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-pub fn group_labels(group: &GroupName) -> GroupLabels {
-    (lossy_text(&group.tenant).into_owned(), lossy_text(&group.group).into_owned())
 }
 
 /// Name of a source in status and metrics. A client's port is left out because it changes.

@@ -10,8 +10,7 @@ use serde_json::{Value, json};
 use crate::admin::badges::Badge;
 use crate::admin::overview::Overview;
 use crate::admin::state::{
-    AdminState, core_tick_age, group_labels, json_text, lossy_text, source_name,
-    without_default_group,
+    AdminState, core_tick_age, json_text, lossy_text, source_name, without_default_group,
 };
 use crate::admin::summary::Summary;
 use crate::admin::{completeness, faults, group_faults, losses, waiting};
@@ -37,7 +36,7 @@ pub fn document(state: &AdminState) -> String {
     let Overview { faults, losses, rows, .. } = &overview;
     let losses_of = losses::by_group(losses);
     let group = |(group, badges): &(Arc<GroupState>, Vec<Badge>)| {
-        let losses = losses_of.get(&group_labels(&group.name)).map_or(&[][..], Vec::as_slice);
+        let losses = losses_of.get(&group.name.labels()).map_or(&[][..], Vec::as_slice);
         group_json(state, group, badges, losses)
     };
     let summary = Summary { own: &overview.report(state), others: &others };

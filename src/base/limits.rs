@@ -186,6 +186,9 @@ pub const PAUSE_HISTORY_WINDOW: Millis = Millis(300_000);
 pub const SCRAPE_INTERVAL_MAX: Millis = Millis(600_000);
 /// Time within which a sender that could not reach us retries: Prometheus' `remote_timeout`.
 pub const SENDER_RETRIES_WITHIN: Millis = Millis(30_000);
+/// The longest that a sender keeps unsent samples: Prometheus truncates its WAL after two to three
+/// hours.
+pub const SENDER_BACKLOG_MAX: Millis = Millis(3 * 3_600_000);
 /// Idle time after which many clients and balancers close a connection themselves: Prometheus after
 /// 5 m, others after 60 s, a vmalert after 50 s.
 pub const SENDER_IDLE_MIN: Millis = Millis(45_000);

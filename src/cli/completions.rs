@@ -5,7 +5,7 @@ use argh::{CommandInfoWithArgs, FlagInfo, FlagInfoKind};
 use super::help::first_sentence;
 
 /// The actions of `highlander ctl`, for completion.
-const ACTS: &str = "promote pin unpin drain handover reload skip acknowledge status explain";
+const ACTS: &str = "promote pin unpin drain handover reload skip acknowledge retire status explain";
 const SHELLS: &str = "bash fish zsh";
 
 /// Returns the completion script for a shell, or `None` if the shell is unknown.

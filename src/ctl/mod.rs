@@ -68,7 +68,8 @@ pub fn ctl(options: &Ctl) -> ExitCode {
             );
         }
         (
-            "promote" | "pin" | "unpin" | "drain" | "handover" | "reload" | "skip" | "acknowledge",
+            "promote" | "pin" | "unpin" | "drain" | "handover" | "reload" | "skip" | "acknowledge"
+            | "retire",
             None,
         ) => {}
         (_, Some(_)) => {
@@ -76,7 +77,7 @@ pub fn ctl(options: &Ctl) -> ExitCode {
         }
         (other, None) => {
             return misused(&format!(
-                "'{other}' is none of promote, pin, unpin, drain, handover, reload, skip and acknowledge, nor status or explain"
+                "'{other}' is none of promote, pin, unpin, drain, handover, reload, skip, acknowledge and retire, nor status or explain"
             ));
         }
     }

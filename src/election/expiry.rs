@@ -29,6 +29,13 @@ pub struct Expiry {
     pub expiry_max: Millis,
 }
 
+impl Expiry {
+    /// Returns the longer of the two timeouts.
+    pub fn longest(&self) -> Millis {
+        self.expiry_max.max(self.expiry)
+    }
+}
+
 /// Snapshot of a source's connections and recent activity, from which its liveness is judged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Presence {

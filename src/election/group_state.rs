@@ -1,5 +1,7 @@
 //! The state of each group, shared by all threads and read without a lock by every request.
 
+mod forgetting;
+
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -8,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use crossbeam::utils::CachePadded;
 
-use crate::base::limits::{GROUPS_MAX, LOST_GROUPS_MAX};
+use crate::base::limits::GROUPS_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::delivery_marks::DeliveryMarks;
 use crate::election::group_view::{Cause, Epoch, Event, GroupView, NodeRole, Peer, RouteDecision};
@@ -23,6 +25,7 @@ use crate::election::seat_history::SeatHistory;
 use crate::election::seats::{Seats, seat_name};
 use crate::election::source::{GroupId, GroupName, Payload, SourceId, SourceName, Weight};
 use crate::election::source_state::SourceState;
+use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::core_lock::CoreLock;
 
 /// The shared state of one group: its view, its sources and its delivery marks.
@@ -49,12 +52,32 @@ pub struct GroupState {
     /// Set if the group has lost its last standby.
     lost_standby: ArcSwapOption<LostStandby>,
     progress: ArcSwapOption<GroupProgress>,
+    /// Set on the first seat while no source of any seat pushes.
+    silence: ArcSwapOption<Silence>,
     /// Warnings about differences between the replicas.
     replica_notes: ArcSwap<Vec<ReplicaNote>>,
     /// Set by the first sweep for unused groups, so that a new group survives that sweep.
     survived_first_sweep: AtomicBool,
     /// The ledger holds requests, and this node may have to send them.
     holds_requests: AtomicBool,
+}
+
+/// The state of a group that has sent metrics, and whose sources are all lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Silence {
+    pub since: Millis,
+    pub retention: Retention,
+}
+
+/// Whether a silent group outlives its sources.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    /// The group has no ledger, or no sender keeps a backlog for so long.
+    None,
+    /// The silence is shorter than `--health-expiry-max`, and may be a pause.
+    Firm,
+    /// The group stays until its memory or its place is needed.
+    Spare,
 }
 
 /// This node's right to lead a group, and the other nodes involved in leading it.
@@ -129,6 +152,7 @@ impl GroupState {
             seat_history: ArcSwap::default(),
             lost_standby: ArcSwapOption::empty(),
             progress: ArcSwapOption::empty(),
+            silence: ArcSwapOption::empty(),
             replica_notes: ArcSwap::default(),
             survived_first_sweep: AtomicBool::new(false),
             holds_requests: AtomicBool::new(false),
@@ -181,6 +205,21 @@ impl GroupState {
         if self.lost_standby.load().as_deref() != lost.as_ref() {
             self.lost_standby.store(lost.map(Arc::new));
         }
+    }
+
+    pub fn silence(&self) -> Option<Silence> {
+        self.silence.load().as_deref().copied()
+    }
+
+    pub fn set_silence(&self, silence: Option<Silence>) {
+        if self.silence() != silence {
+            self.silence.store(silence.map(Arc::new));
+        }
+    }
+
+    /// Returns whether the group is silent, and stays for the return of its sources.
+    pub fn is_kept(&self) -> bool {
+        self.silence().is_some_and(|it| it.retention != Retention::None)
     }
 
     /// The last known progress of the group's data, on this node or another.
@@ -394,7 +433,7 @@ impl GroupState {
     /// Permanently closes the group if it is unused and not new. Returns whether it did.
     fn close_if_unused(&self) -> bool {
         // When this node begins to lead a group, the first request may still be on its way from
-        // another node. Relaxed: only one thread calls this.
+        // another node. Relaxed: the flag guards no other data.
         if !self.survived_first_sweep.swap(true, Ordering::Relaxed) {
             return false;
         }
@@ -434,7 +473,7 @@ pub struct GroupRegistry {
     sources_max: AtomicUsize,
     /// The sources that were promoted before a restart, for which their groups wait.
     reserved: ReservedPromotions,
-    lost_groups: ArcSwap<Vec<LostGroup>>,
+    lost_groups: CopyOnWrite<Vec<LostGroup>>,
     /// Progress of groups that were removed, or that existed before a restart.
     remembered_progress: ArcSwap<HashMap<GroupName, GroupProgress>>,
     /// The view that each group begins with.
@@ -447,7 +486,7 @@ pub struct GroupRegistry {
     is_leaving: AtomicBool,
 }
 
-/// A group that once had a standby, and was removed because all of its sources were lost.
+/// A group that was removed because all of its sources were lost, or that a restart has left behind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostGroup {
     pub name: GroupName,
@@ -474,7 +513,7 @@ impl GroupRegistry {
             groups_max: AtomicUsize::new(GROUPS_MAX),
             sources_max: AtomicUsize::new(sources_max),
             reserved: ReservedPromotions::default(),
-            lost_groups: ArcSwap::default(),
+            lost_groups: CopyOnWrite::default(),
             remembered_progress: ArcSwap::default(),
             initial_view: GroupView::EMPTY,
             promotions: Default::default(),
@@ -576,73 +615,6 @@ impl GroupRegistry {
         })
     }
 
-    /// Forgets the groups that have no source.
-    pub fn forget_unused(&self) {
-        self.forget_seats();
-        let closed: Vec<Arc<GroupState>> =
-            self.groups.load().values().filter(|group| group.close_if_unused()).cloned().collect();
-        if closed.is_empty() {
-            return;
-        }
-        self.remember_lost(&closed);
-        self.remember_progress(&closed);
-        self.groups.rcu(|groups| {
-            let mut kept = BTreeMap::clone(groups);
-            kept.retain(|_, group| !closed.iter().any(|closed| Arc::ptr_eq(closed, group)));
-            kept
-        });
-    }
-
-    /// Drops the seat assignments of sources that are no longer in their seat.
-    fn forget_seats(&self) {
-        let groups = self.groups.load();
-        let is_there = |source: &SourceName, seat: &GroupName| {
-            // Reload the map: a seat may have just been opened.
-            self.groups
-                .load()
-                .get(seat)
-                .is_some_and(|it| it.sources().all.iter().any(|it| it.name == *source))
-        };
-        groups.values().for_each(|group| group.seats.retain(is_there));
-    }
-
-    /// Records closed groups as lost. Skipped in a cluster, where their sources may reach other
-    /// nodes.
-    fn remember_lost(&self, closed: &[Arc<GroupState>]) {
-        let is_closed = |lost: &&LostGroup| closed.iter().any(|group| group.name == lost.name);
-        let known = self.lost_groups.load();
-        let new = closed.iter().filter(|_| self.initial_view.role == NodeRole::Leader);
-        let new = new.filter_map(|group| {
-            Some(LostGroup { name: group.name.clone(), sources: group.lost_standby()? })
-        });
-        let mut lost: Vec<LostGroup> =
-            known.iter().filter(|lost| !is_closed(lost)).cloned().chain(new).collect();
-        lost.drain(..lost.len().saturating_sub(LOST_GROUPS_MAX));
-        self.lost_groups.store(Arc::new(lost));
-    }
-
-    /// Returns the groups that lost all of their sources and have not reappeared.
-    pub fn lost_groups(&self) -> Vec<LostGroup> {
-        let groups = self.groups.load();
-        let lost = self.lost_groups.load();
-        lost.iter().filter(|lost| !groups.contains_key(&lost.name)).cloned().collect()
-    }
-
-    /// Saves the progress of closed groups, evicting the oldest entries at the limit.
-    fn remember_progress(&self, closed: &[Arc<GroupState>]) {
-        self.remembered_progress.rcu(|before| {
-            let mut before = HashMap::clone(before);
-            let progress = closed.iter().filter_map(|it| Some((it.name.clone(), it.progress()?)));
-            before.extend(progress);
-            while before.len() > GROUPS_MAX {
-                let oldest = before.iter().min_by_key(|(_, progress)| progress.newest);
-                let Some(oldest) = oldest.map(|(name, _)| name.clone()) else { break };
-                before.remove(&oldest);
-            }
-            before
-        });
-    }
-
     /// Returns the group with this name, creating it if necessary.
     pub fn group(&self, name: &GroupName) -> Result<Arc<GroupState>, RegistryFull> {
         loop {
@@ -651,6 +623,9 @@ impl GroupRegistry {
                 return Ok(group.clone());
             }
             if groups.len() >= self.groups_max.load(Ordering::Relaxed) {
+                if self.make_room() {
+                    continue;
+                }
                 return Err(RegistryFull::Groups);
             }
             let mut more = BTreeMap::clone(&groups);
@@ -695,6 +670,9 @@ impl GroupRegistry {
         loop {
             let groups = self.groups.load();
             if groups.len() >= self.groups_max.load(Ordering::Relaxed) {
+                if self.make_room() {
+                    continue;
+                }
                 return Err(RegistryFull::Groups);
             }
             let names = (number..).map(|number| seat_name(&group.name, number));

@@ -46,6 +46,18 @@ pub struct GroupName {
     pub group: Box<[u8]>,
 }
 
+impl GroupName {
+    /// Returns tenant and group as text, as the metrics and the list of losses name them.
+    pub fn labels(&self) -> (String, String) {
+        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        (text(&self.tenant), text(&self.group))
+    }
+
+    pub fn of_labels((tenant, group): &(String, String)) -> GroupName {
+        GroupName { tenant: tenant.as_bytes().into(), group: group.as_bytes().into() }
+    }
+}
+
 /// Name of a source within its group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SourceName {

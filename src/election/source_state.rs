@@ -63,6 +63,8 @@ pub struct SourceState {
     /// The source has sent this process a request that only reads, or one with data of any kind.
     has_read: AtomicBool,
     has_written: AtomicBool,
+    /// The data was recognised as metrics, and so is not from a scanner.
+    has_sent_metrics: AtomicBool,
     /// The silence timeout that the next leader should apply to this source.
     failover_timeout: AtomicU64,
     /// The current silence timeout, or [`NEVER`].
@@ -173,6 +175,7 @@ impl SourceState {
             sends_remote_write: AtomicBool::new(false),
             has_read: AtomicBool::new(false),
             has_written: AtomicBool::new(false),
+            has_sent_metrics: AtomicBool::new(false),
             failover_timeout: AtomicU64::new(RESTART_PROMOTION_GRACE.0),
             lost_after: AtomicU64::new(NEVER),
             clock_offset: AtomicI64::new(NO_OFFSET),
@@ -450,10 +453,15 @@ impl SourceState {
 
     /// Records a request's intent. Returns whether it is the source's first of that kind.
     pub fn on_intent(&self, intent: Intent) -> bool {
-        let flag = if intent == Intent::Read { &self.has_read } else { &self.has_written };
-        // Relaxed, here and below: the flags guard no other data. Read first: all cores share the
-        // cache line.
-        !flag.load(Ordering::Relaxed) && !flag.swap(true, Ordering::Relaxed)
+        if intent == Intent::Metrics {
+            raise(&self.has_sent_metrics);
+        }
+        raise(if intent == Intent::Read { &self.has_read } else { &self.has_written })
+    }
+
+    pub fn has_sent_metrics(&self) -> bool {
+        // Relaxed, here and below: the flags guard no other data.
+        self.has_sent_metrics.load(Ordering::Relaxed)
     }
 
     pub fn is_writer(&self) -> bool {
@@ -617,6 +625,12 @@ impl SourceState {
             refused: last_answer % 4 != SenderReaction::Done as u64,
         }
     }
+}
+
+/// Sets a flag, and returns whether it was clear.
+fn raise(flag: &AtomicBool) -> bool {
+    // Relaxed: it guards no other data. Read first: all cores share the cache line.
+    !flag.load(Ordering::Relaxed) && !flag.swap(true, Ordering::Relaxed)
 }
 
 fn load_offset(offset: &AtomicI64) -> Option<i64> {

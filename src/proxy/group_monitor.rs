@@ -14,6 +14,7 @@ use crate::election::promotion::{Candidate, GroupSnapshot, WantedSource};
 use crate::election::seat_history::{Promotion, SeatHistory};
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
+use crate::proxy::silence_watch::SilenceWatch;
 
 #[derive(Debug, Default)]
 pub struct GroupMonitor {
@@ -27,6 +28,9 @@ pub struct GroupMonitor {
     standby_tracker: StandbyTracker,
     /// From the first write on, sources that only read are no candidates.
     has_writers: bool,
+    pub silence: SilenceWatch,
+    /// When this node last led the group while it was kept in silence.
+    pub kept_at: Option<Millis>,
 }
 
 /// What the ticker has observed about one source: its push pattern and its clock.

@@ -36,6 +36,7 @@ pub mod parking;
 mod queueing;
 pub mod replay;
 pub mod side_reader;
+pub mod silence_watch;
 pub mod source_resolver;
 pub mod source_stream;
 pub mod ticker;

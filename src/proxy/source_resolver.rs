@@ -751,8 +751,8 @@ impl SourceResolver {
     /// Returns the group that the last head names, if this node knows that group.
     pub fn group_labels(&self) -> Option<GroupLabels> {
         let name = &self.claimed.as_ref()?.group;
-        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
-        self.core.groups.all().contains_key(name).then(|| (text(&name.tenant), text(&name.group)))
+
+        self.core.groups.all().contains_key(name).then(|| name.labels())
     }
 
     /// Returns the newest sample timestamp of the last request's source.

@@ -9,7 +9,9 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
-use crate::base::limits::{CORE_STUCK, STALL_THRESHOLD, TICK_100MS, UNCONNECTED_STANDBY_TTL};
+use crate::base::limits::{
+    CORE_STUCK, SENDER_BACKLOG_MAX, STALL_THRESHOLD, TICK_100MS, UNCONNECTED_STANDBY_TTL,
+};
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Event, NodeRole};
@@ -18,10 +20,11 @@ use crate::election::io::state_file::StateFileThread;
 use crate::election::promotion::{Candidate, WantedSource};
 use crate::election::source::GroupId;
 use crate::election::thread_settings::{SharedThreadSettings, ThreadSettings};
-use crate::ledger::io::context::LedgerContext;
+use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::core::CoreHandle;
 use crate::proxy::group_monitor::{GroupMonitor, MovedSources};
+use crate::proxy::silence_watch;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
@@ -122,6 +125,7 @@ impl Ticker {
         self.counters
             .add(Counter::WindowShrunk, u64::from(self.ledgers.context.memory.is_nearly_full()));
         let groups = self.groups.all();
+        let at = Moment { now, unix_now: self.clock.unix_now() };
         let mut moved = MovedSources::default();
         for group in groups.values().filter(|it| it.parent_group.is_some() || !it.seats.is_empty())
         {
@@ -142,12 +146,17 @@ impl Ticker {
                 self.elect(group, monitor, now, is_tick);
             }
             if is_tick {
-                self.forget(group, monitor.candidates(), now);
+                if group.parent_group.is_none() {
+                    monitor.silence.update(group, &self.ledgers, at);
+                }
+                self.forget(group, monitor, now);
             }
         }
         if is_tick {
             monitors.retain(|id, _| groups.values().any(|group| group.id == *id));
             drop(groups);
+            silence_watch::forget_retired(&self.ledgers.context, at);
+            silence_watch::free_memory(&self.ledgers.context);
             self.groups.forget_unused();
             self.ledgers.forget_unused();
         }
@@ -214,17 +223,23 @@ impl Ticker {
     }
 
     /// Forgets standbys that have been silent for longer than any expiry, to make room for others.
-    fn forget(&self, group: &GroupState, candidates: &[Candidate], now: Millis) {
+    /// The time in which the whole group is silent does not count.
+    fn forget(&self, group: &Arc<GroupState>, monitor: &mut GroupMonitor, now: Millis) {
         let promoted = group.view().promoted.map(|promoted| promoted.source);
-        let span = self.settings.expiry.expiry_max.max(self.settings.expiry.expiry);
+        let span = self.settings.expiry.longest();
         let has_room = self.groups.is_at_most_half_full(group);
+        if group.view().role == NodeRole::Leader && self.groups.first_seat(group).is_kept() {
+            monitor.kept_at = Some(now);
+        }
+        let are_expected = has_room && monitor.kept_at.is_some_and(|it| now.since(it) < span);
+        let candidates = monitor.candidates();
         let is_over = |candidate: &Candidate| {
             // If the source were forgotten between two scrapes, its push interval could never be
             // learned.
             let keeps_none = candidate.presence.connected || candidate.presence.ends_connections;
             let span =
                 if keeps_none && has_room { span.max(UNCONNECTED_STANDBY_TTL) } else { span };
-            candidate.silence(now) >= span
+            candidate.silence(now) >= if are_expected { span.max(SENDER_BACKLOG_MAX) } else { span }
         };
         group.forget(|source| {
             let candidate = candidates.iter().find(|c| c.heard.source == source.id);

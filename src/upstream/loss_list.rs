@@ -24,6 +24,9 @@ const EXAMPLES_MAX: usize = 3;
 /// list below a megabyte.
 pub const EXAMPLE_BYTES_MAX: usize = 240;
 
+/// The message of the entry that retires a group. Other nodes and later processes compare it.
+const RETIRED_MESSAGE: &str = "an operator has retired the group";
+
 /// Why samples did not reach the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LossCause {
@@ -320,6 +323,35 @@ impl LossList {
                 list.changes += 1;
             }
         });
+    }
+
+    /// Lists that a group is gone for good. As an entry, that reaches all nodes and outlasts a restart.
+    pub fn retire(&self, group: GroupLabels, now: UnixMillis) {
+        let loss = Loss::new(LossCause::Silence, RETIRED_MESSAGE.into(), now);
+        self.add(Loss { group: Some(group), acknowledged: Some(now), ..loss });
+    }
+
+    /// Returns the groups that were retired, and when.
+    pub fn retirements(&self) -> Vec<(GroupLabels, UnixMillis)> {
+        let entries = self.entries.load();
+        let retired = entries
+            .all
+            .iter()
+            .filter(|it| it.cause == LossCause::Silence && it.message == RETIRED_MESSAGE);
+        retired.filter_map(|it| Some((it.group.clone()?, it.to))).collect()
+    }
+
+    /// Ends and acknowledges a silence that had begun when another node retired its group.
+    pub fn end_retired_silence(&self, group: &GroupLabels, retired_at: UnixMillis) {
+        let is_its = |it: &Loss| {
+            it.cause == LossCause::Silence
+                && it.from <= retired_at
+                && it.group.as_ref() == Some(group)
+        };
+        if self.entries.load().all.iter().any(|it| it.noted.is_none() && is_its(it)) {
+            self.end_silence(group, retired_at);
+            self.acknowledge(is_its, retired_at);
+        }
     }
 
     /// Acknowledges the entries that `is_meant` selects, except open silences. Returns their number.

@@ -104,6 +104,13 @@ impl ClusterSync {
         for group in groups.values().filter(|group| group.parent_group.is_none()) {
             set_other_leader(member, group);
         }
+        // Another leader hears the group's sources, or reports their silence itself.
+        self.groups.forget_lost(|lost| {
+            member
+                .leadership()
+                .status(&lost.name)
+                .is_some_and(|it| it.leader.address != member.me().address)
+        });
         self.transfers.on_time(member, &self.ledgers, now);
         let reports = member.take_heard_sources();
         if self.mode == ClusterMode::Mirror {

@@ -136,6 +136,10 @@ impl StateFile {
                 promoted.insert(group.clone(), PromotedSource { name, data });
             }
         }
+        // The next process is to miss a lost group too.
+        for lost in groups.lost_groups() {
+            promoted.extend(self.written.get(&lost.name).map(|it| (lost.name, it.clone())));
+        }
         let is_new = promoted != self.written;
         if is_new {
             self.write(&promoted)?;

@@ -15,7 +15,7 @@ use crate::ledger::reports::missed::{ListedMisses, Missed};
 use crate::ledger::reports::refused::{RefusedSamples, RetriedRequest};
 use crate::ledger::reports::timeline::Activity;
 use crate::ledger::rule::LedgerRole;
-use crate::upstream::loss_list::{EXAMPLE_BYTES_MAX, GroupLabels, Loss, LossCause};
+use crate::upstream::loss_list::{EXAMPLE_BYTES_MAX, Loss, LossCause};
 use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -56,7 +56,7 @@ impl LedgerDriver {
         for NotedLoss { loss, example } in
             std::mem::take(&mut self.reports.losses).into_iter().flatten()
         {
-            let (group, list) = (self.group_labels(), &self.context.losses);
+            let (group, list) = (self.group.name.labels(), &self.context.losses);
             let said = list.last_throttling(&group).filter(|_| loss.cause == LossCause::Throttled);
             let (endpoint, message) =
                 said.map_or((None, loss.message), |it| (it.endpoint, it.message));
@@ -144,14 +144,11 @@ impl LedgerDriver {
             && sources().all(|it| !self.ranking.is_live(it.id));
         match (self.reports.is_silent.replace(is_silent), is_silent) {
             (Some(true), true) | (Some(false), false) => {}
-            (_, true) => self.context.losses.begin_silence(self.group_labels(), at.unix_at(heard)),
-            (_, false) => self.context.losses.end_silence(&self.group_labels(), at.unix_now),
+            (_, true) => {
+                self.context.losses.begin_silence(self.group.name.labels(), at.unix_at(heard))
+            }
+            (_, false) => self.context.losses.end_silence(&self.group.name.labels(), at.unix_now),
         }
-    }
-
-    fn group_labels(&self) -> GroupLabels {
-        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
-        (text(&self.group.name.tenant), text(&self.group.name.group))
     }
 
     /// Records the samples that were just given up, while their bodies are still available.
@@ -245,7 +242,7 @@ impl LedgerDriver {
     }
 
     fn log_given_up(&self, Loss { samples, message, examples, .. }: &Loss) {
-        let (count, (tenant, group)) = (counted(*samples, "sample"), self.group_labels());
+        let (count, (tenant, group)) = (counted(*samples, "sample"), self.group.name.labels());
         let example = shortened(examples.first().map_or("", String::as_str), EXAMPLE_BYTES_MAX);
         self.context.log.warn(&format!(
             "gave up {count} of group '{}' of tenant '{}', such as {example}: {message}",

@@ -1,0 +1,152 @@
+//! Removes groups from the registry, and remembers that they were there.
+//!
+//! *Lost* and *forgotten* are two times. Silent sources may return with hours of backlog, and only
+//! their group's ledger knows how much of that is stored. So a silent group stays until its room
+//! is needed.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use crate::base::limits::{GROUPS_MAX, LOST_GROUPS_MAX};
+use crate::base::time::Millis;
+use crate::election::group_state::{GroupRegistry, GroupState, LostGroup, Retention};
+use crate::election::group_view::NodeRole;
+use crate::election::lost_standby::LostStandby;
+use crate::election::source::{GroupName, SourceName};
+
+impl GroupRegistry {
+    /// Forgets the groups that have no source, and are not kept for the return of one.
+    pub fn forget_unused(&self) {
+        self.forget_seats();
+        let groups = self.groups.load();
+        let unused = groups.values().filter(|it| !it.is_kept() && it.close_if_unused());
+        self.remove(&Vec::from_iter(unused.cloned()));
+    }
+
+    /// Returns the groups that give way when room is needed, the longest silent first.
+    pub fn spare_groups(&self) -> Vec<Arc<GroupState>> {
+        let is_spare =
+            |it: &&Arc<GroupState>| it.silence().is_some_and(|it| it.retention == Retention::Spare);
+        let mut spare = Vec::from_iter(self.groups.load().values().filter(is_spare).cloned());
+        spare.sort_by_cached_key(|it| it.silence().map(|it| it.since));
+        spare
+    }
+
+    /// Forgets a silent group with its seats. Returns false if a connection or a held request keeps it.
+    pub fn evict(&self, group: &Arc<GroupState>) -> bool {
+        let mut seats = self.seats_of(group);
+        if seats.iter().any(|seat| seat.view().promoted.is_some()) {
+            return false;
+        }
+        seats.iter().for_each(|seat| seat.forget(|_| true));
+        self.forget_seats();
+        seats.retain(|seat| seat.close_if_unused());
+        self.remove(&seats);
+        group.is_forgotten()
+    }
+
+    /// Evicts a group that is gone for good, and remembers nothing of it.
+    pub fn retire(&self, group: &Arc<GroupState>) {
+        group.set_silence(None);
+        self.seats_of(group).iter().for_each(|seat| seat.set_lost_standby(None));
+        if self.evict(group) {
+            self.remembered_progress.rcu(|all| {
+                let mut all = HashMap::clone(all);
+                all.remove(&group.name);
+                all
+            });
+        }
+    }
+
+    /// Makes room for a new group or seat. Returns false if no group can give way.
+    pub(super) fn make_room(&self) -> bool {
+        self.spare_groups().iter().any(|group| self.evict(group))
+    }
+
+    fn remove(&self, closed: &[Arc<GroupState>]) {
+        if closed.is_empty() {
+            return;
+        }
+        self.remember_lost(closed);
+        self.remember_progress(closed);
+        self.groups.rcu(|groups| {
+            let mut kept = BTreeMap::clone(groups);
+            kept.retain(|_, group| !closed.iter().any(|closed| Arc::ptr_eq(closed, group)));
+            kept
+        });
+    }
+
+    /// Drops the seat assignments of sources that are no longer in their seat.
+    fn forget_seats(&self) {
+        let groups = self.groups.load();
+        let is_there = |source: &SourceName, seat: &GroupName| {
+            // Reload the map: a seat may have just been opened.
+            self.groups
+                .load()
+                .get(seat)
+                .is_some_and(|it| it.sources().all.iter().any(|it| it.name == *source))
+        };
+        groups.values().for_each(|group| group.seats.retain(is_there));
+    }
+
+    /// Records the closed groups that this node has led as lost. In a cluster a mere seat is left
+    /// out: its sources may return to another leader, unseen.
+    fn remember_lost(&self, closed: &[Arc<GroupState>]) {
+        self.forget_lost(|lost| closed.iter().any(|group| group.name == lost.name));
+        for group in closed.iter().filter(|it| it.view().role == NodeRole::Leader) {
+            let named = group.lost_standby().filter(|_| self.initial_view.role == NodeRole::Leader);
+            match (named, group.silence()) {
+                (Some(sources), _) => {
+                    self.add_lost(LostGroup { name: group.name.clone(), sources })
+                }
+                (None, Some(silence)) => self.on_missed(group.name.clone(), silence.since),
+                (None, None) => {}
+            }
+        }
+    }
+
+    /// Records that a group has been silent since this time, and that its sources are not known.
+    pub fn on_missed(&self, name: GroupName, since: Millis) {
+        self.add_lost(LostGroup {
+            name,
+            sources: Arc::new(LostStandby { names: Vec::new(), since }),
+        });
+    }
+
+    fn add_lost(&self, new: LostGroup) {
+        self.lost_groups.update(|all| {
+            all.retain(|it| it.name != new.name);
+            all.push(new.clone());
+            all.drain(..all.len().saturating_sub(LOST_GROUPS_MAX));
+        });
+    }
+
+    /// Stops reporting the lost groups that match.
+    pub fn forget_lost(&self, is_meant: impl Fn(&LostGroup) -> bool) {
+        if self.lost_groups.load().iter().any(&is_meant) {
+            self.lost_groups.update(|all| all.retain(|it| !is_meant(it)));
+        }
+    }
+
+    /// Returns the groups that lost all of their sources and have not reappeared.
+    pub fn lost_groups(&self) -> Vec<LostGroup> {
+        let groups = self.groups.load();
+        let lost = self.lost_groups.load();
+        lost.iter().filter(|lost| !groups.contains_key(&lost.name)).cloned().collect()
+    }
+
+    /// Saves the progress of closed groups, evicting the oldest entries at the limit.
+    fn remember_progress(&self, closed: &[Arc<GroupState>]) {
+        self.remembered_progress.rcu(|before| {
+            let mut before = HashMap::clone(before);
+            let progress = closed.iter().filter_map(|it| Some((it.name.clone(), it.progress()?)));
+            before.extend(progress);
+            while before.len() > GROUPS_MAX {
+                let oldest = before.iter().min_by_key(|(_, progress)| progress.newest);
+                let Some(oldest) = oldest.map(|(name, _)| name.clone()) else { break };
+                before.remove(&oldest);
+            }
+            before
+        });
+    }
+}

@@ -1,0 +1,82 @@
+//! Notices that all sources of a group are silent, and decides how long the group stays.
+//!
+//! A follower keeps its copy of the ledger as long as the leader does: it may lead by the time
+//! that the sources return.
+
+use std::sync::Arc;
+
+use crate::base::limits::{SENDER_BACKLOG_MAX, STANDBY_REMEMBERED};
+use crate::base::time::Millis;
+use crate::election::group_state::{GroupState, Retention, Silence};
+use crate::election::group_view::NodeRole;
+use crate::election::source::GroupName;
+use crate::ledger::io::context::{LedgerContext, Moment};
+use crate::ledger::io::registry::LedgerRegistry;
+
+/// While memory is short, each health tick evicts one in so many spare groups. Their memory is
+/// free only afterwards, so evicting all would overshoot.
+const EVICTED_PARTS: usize = 4;
+
+/// The last activity of one group, which outlasts its sources.
+#[derive(Debug, Default)]
+pub struct SilenceWatch {
+    heard_at: Option<Millis>,
+    has_sent_metrics: bool,
+}
+
+impl SilenceWatch {
+    /// Publishes a group's silence. Call this on each health tick, with the group's first seat.
+    pub fn update(&mut self, group: &Arc<GroupState>, ledgers: &LedgerRegistry, at: Moment) {
+        let mut is_silent = true;
+        for seat in ledgers.context.groups.seats_of(group) {
+            is_silent &= seat.view().promoted.is_none();
+            for source in &seat.sources().all {
+                let heard_at = Some(source.presence().last_heard).filter(|it| *it > Millis(0));
+                is_silent &= heard_at.is_none() || source.is_lost(at.now);
+                let copied_at = source.inherited().map(|it| it.inherited_at);
+                self.heard_at = self.heard_at.max(heard_at).max(copied_at);
+                self.has_sent_metrics |= source.has_sent_metrics();
+            }
+        }
+        let since = *self.heard_at.get_or_insert(at.now);
+        let leads = group.view().role == NodeRole::Leader;
+        // A follower does not hear all sources, but it sees the leader's low mark move.
+        is_silent &= leads || group.marks.inherited_tracked_since.time() <= at.unix_at(since);
+        let has_ledger = ledgers.status(group).series > 0 || leads && group.progress().is_some();
+        let retention = match at.now.since(since) {
+            silence if !has_ledger || silence >= SENDER_BACKLOG_MAX => Retention::None,
+            silence if silence < ledgers.context.settings.load().expiry.longest() => {
+                Retention::Firm
+            }
+            _ => Retention::Spare,
+        };
+        let is_missed = is_silent && (has_ledger || self.has_sent_metrics);
+        group.set_silence(is_missed.then_some(Silence { since, retention }));
+    }
+}
+
+/// Evicts silent groups while the others could run short of memory.
+pub fn free_memory(LedgerContext { groups, memory, .. }: &LedgerContext) {
+    if memory.is_nearly_full() || !memory.has_room_for_ended_series() {
+        let spare = groups.spare_groups();
+        let evicted = spare.iter().filter(|group| groups.evict(group));
+        evicted.take(spare.len().div_ceil(EVICTED_PARTS)).for_each(drop);
+    }
+}
+
+/// Forgets the groups that an operator has retired, on any node, unless they have pushed since.
+/// After a day a lost group counts as retired too.
+pub fn forget_retired(LedgerContext { groups, losses, .. }: &LedgerContext, at: Moment) {
+    groups.forget_lost(|it| at.now.since(it.sources.since) >= STANDBY_REMEMBERED);
+    for (labels, retired_at) in losses.retirements() {
+        let name = GroupName::of_labels(&labels);
+        let is_retired = |since| at.unix_at(since) <= retired_at;
+        groups.forget_lost(|it| it.name == name && is_retired(it.sources.since));
+        let group = groups.all().get(&name).cloned();
+        if let Some(group) = group.filter(|it| it.silence().is_some_and(|it| is_retired(it.since)))
+        {
+            groups.retire(&group);
+        }
+        losses.end_retired_silence(&labels, retired_at);
+    }
+}
