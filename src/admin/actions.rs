@@ -465,7 +465,10 @@ fn acknowledge(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -
     let named =
         arguments.has_any_argument().then(|| (part(&arguments.tenant), part(&arguments.group)));
     let is_meant = |it: &Loss| named.is_none() || it.group == named;
-    let message = match state.ledgers.context.losses.acknowledge(is_meant, state.clock.unix_now()) {
+    let losses = &state.ledgers.context.losses;
+    let assumed =
+        losses.assumptions.acknowledge(|it| named.as_ref().is_none_or(|named| it == named));
+    let message = match assumed + losses.acknowledge(is_meant, state.clock.unix_now()) {
         0 => return Ok((PageStatus::Ok, "there is no loss to acknowledge".to_owned())),
         count => format!("acknowledged {} of losses", counted(count as u64, "period")),
     };

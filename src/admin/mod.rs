@@ -13,6 +13,7 @@ mod flow;
 pub mod group_faults;
 mod losses;
 pub mod metrics;
+mod notes;
 mod overview;
 pub mod peers;
 pub mod reloads;

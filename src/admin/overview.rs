@@ -13,7 +13,7 @@ use crate::admin::completeness::UNNAMED_TARGET;
 use crate::admin::faults::{self, Fault, FaultKind};
 use crate::admin::peers::ITEMS_MAX;
 use crate::admin::state::{AdminState, list};
-use crate::admin::{losses, waiting};
+use crate::admin::{losses, notes, waiting};
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
@@ -95,6 +95,7 @@ impl Overview {
         json!({
             "verdict": severity_json(self.verdict.0, &self.verdict.1),
             "faults": faults.iter().map(fault).collect::<Value>(),
+            "notes": notes::all(state).iter().map(|it| json!({ "text": it })).collect::<Value>(),
             "received": counts.received,
             "stored": counts.stored,
             "covered": counts.covered,

@@ -13,9 +13,7 @@ use crate::admin::state::{
     AdminState, core_tick_age, json_text, lossy_text, source_name, without_default_group,
 };
 use crate::admin::summary::Summary;
-use crate::admin::{completeness, faults, group_faults, losses, waiting};
-use crate::base::limits::FAULTS_SHOWN_MAX;
-use crate::base::text::plain;
+use crate::admin::{completeness, faults, losses, waiting};
 use crate::base::time::Millis;
 use crate::cluster::node::NodeAddresses;
 use crate::election::group_state::{GroupState, OperatorRequest};
@@ -41,8 +39,7 @@ pub fn document(state: &AdminState) -> String {
     };
     let summary = Summary { own: &overview.report(state), others: &others };
     let (mut verdict, mut wrong) = (summary.verdict(), summary.faults(faults::texts(faults)));
-    let notes = rows.iter().filter_map(|(group, _)| group_faults::notes(group));
-    let mut notes = Vec::from_iter(notes.take(FAULTS_SHOWN_MAX).map(|it| plain(&it).into_owned()));
+    let mut notes = summary.notes();
     if rows.iter().all(|(group, _)| group.name == GroupName::default()) {
         verdict["text"] =
             without_default_group(verdict["text"].as_str().unwrap_or_default()).into();

@@ -2,6 +2,7 @@
 //!
 //! The summary covers the whole cluster. The page and the terminal show its sentences unchanged.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
@@ -68,6 +69,14 @@ impl Summary<'_> {
             }
         }
         own
+    }
+
+    /// Returns the notes of all nodes.
+    pub fn notes(&self) -> Vec<String> {
+        let all =
+            self.reports().flat_map(|it| list(&it["notes"])).filter_map(|it| it["text"].as_str());
+        let mut seen = BTreeSet::new();
+        all.filter(|it| seen.insert(*it)).map(|it| plain(it).into_owned()).collect()
     }
 
     /// Returns the headline: whether any samples are missing, and how many.

@@ -9,6 +9,7 @@
 //! requests, each of which records the sources and the deadline that its samples wait for.
 
 mod admission;
+mod beginning;
 mod dispatch;
 mod failures;
 mod fast_path;
@@ -25,6 +26,7 @@ use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
+use crate::ledger::group_ledger::beginning::Beginning;
 use crate::ledger::reports::missed::ListedMisses;
 use crate::ledger::reports::survey::Survey;
 use crate::ledger::rule::{LedgerRole, Rule, TrackedSince, Waits};
@@ -233,6 +235,9 @@ pub struct GroupLedger {
     role: LedgerRole,
     /// The time up to which the storage may have samples that this ledger has never seen.
     tracked_since: TrackedSince,
+    beginning: Beginning,
+    /// A backlog from before `tracked_since` has been taken for stored.
+    is_assuming: bool,
     /// How much of the memory budget is left for this group.
     room: Room,
     /// There is room to remember ended series for a source that is behind or away.
@@ -292,6 +297,8 @@ impl GroupLedger {
             settings,
             role: LedgerRole::Leads,
             tracked_since: TrackedSince::ALWAYS,
+            beginning: Beginning::Settled,
+            is_assuming: false,
             room: Room::Enough,
             keeps_ended_series: true,
             is_closing: false,
@@ -366,6 +373,7 @@ impl GroupLedger {
     /// Sets the time up to which samples were stored by another process, or forwarded unread.
     pub fn set_tracked_since(&mut self, tracked_since: TrackedSince) {
         self.tracked_since = tracked_since;
+        (self.beginning, self.is_assuming) = (Beginning::Settled, false);
         self.sources.iter_mut().for_each(|source| source.first = None);
     }
 

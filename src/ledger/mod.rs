@@ -58,6 +58,7 @@
 //! | Where are samples held? | [`state::held`], [`state::link`] |
 //! | What follows a 5xx or a 429? | `group_ledger/failures.rs`, `group_ledger/rate_limit.rs`, [`state::retries`] |
 //! | When is a request refused with 503? | `group_ledger/admission.rs`, [`io::memory`] |
+//! | What was stored before the ledger began? | `group_ledger/beginning.rs` |
 //! | How does another node take over? | [`group_ledger::transfer`], [`io::driver::transfer`] |
 //! | What happens to a late sample? | [`state::gaps`] |
 //! | How are lost rounds counted? | `group_ledger/losses.rs` |

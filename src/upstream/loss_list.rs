@@ -12,6 +12,8 @@ use crate::base::limits::{LOSS_ONGOING_FOR, LOSSES_MAX};
 use crate::base::text::shortened;
 use crate::base::time::UnixMillis;
 use crate::runtime::copy_on_write::CopyOnWrite;
+pub use crate::upstream::assumptions::GroupLabels;
+use crate::upstream::assumptions::{Assumption, Assumptions, Ground};
 use crate::wire::http::answer::WriteStatus;
 use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::labels::{describe, each_series};
@@ -93,9 +95,6 @@ impl LossCause {
         }
     }
 }
-
-/// Tenant and name of a group.
-pub type GroupLabels = (String, String);
 
 /// A period in which a group's samples did not reach the storage, all for one cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -250,6 +249,7 @@ impl Loss {
 /// The process-wide list of losses, which the status shows.
 #[derive(Debug, Default)]
 pub struct LossList {
+    pub assumptions: Assumptions,
     entries: CopyOnWrite<LossEntries>,
     /// The last 429 of each group whose samples wait in a ledger, as a loss without samples. Most
     /// recent first.
@@ -267,8 +267,28 @@ struct LossEntries {
 
 impl LossList {
     /// Extends an ongoing entry with the same group, cause and endpoint, or starts a new one.
+    /// An expected rejection becomes an assumption instead.
     pub fn add(&self, loss: Loss) {
-        if loss.samples > 0 || loss.requests > 0 || loss.cause == LossCause::Silence {
+        if let Loss {
+            cause: LossCause::Rejected,
+            group: Some(ref group),
+            from,
+            to,
+            samples,
+            listed,
+            ..
+        } = loss
+            && self.assumptions.is_rejection_expected(group, [from, to])
+        {
+            let (group, ground) = (group.clone(), Ground::Rejected);
+            self.assumptions.add(Assumption {
+                group,
+                ground,
+                span: [from, to],
+                samples,
+                noted: listed,
+            });
+        } else if loss.samples > 0 || loss.requests > 0 || loss.cause == LossCause::Silence {
             self.entries.update(|list| list.add(loss.clone()));
         }
     }

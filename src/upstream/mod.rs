@@ -10,6 +10,7 @@
 //! | [`hop`] | only if configured: the current credential, and the head for an outbound proxy |
 //! | [`exchange`] | one request and the head of its response, over a pooled [`conn`] |
 
+pub mod assumptions;
 pub mod conn;
 pub mod delivery;
 mod dials;

@@ -462,7 +462,9 @@ impl GroupLedger {
         if let Answer::Throttled { .. } = answer {
             self.missed.throttled.add(time, (self.held[link.request].id, link.place));
         }
+        let was_stored = is_filled && self.may_repeat_stored(time);
         self.end(link, |counts| match answer {
+            Answer::Rejected if was_stored => counts.covered += 1,
             Answer::Rejected => counts.rejected += 1,
             Answer::Throttled { .. } => counts.throttled += 1,
             _ => {

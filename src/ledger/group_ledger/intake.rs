@@ -10,7 +10,7 @@ use super::{
 use crate::base::limits::SENDER_LAG_MAX;
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
-use crate::ledger::rule::{LedgerRole, TrackedSince};
+use crate::ledger::rule::LedgerRole;
 use crate::ledger::state::absence::Absence;
 use crate::ledger::state::gaps::GapKind;
 use crate::ledger::state::held::{Custody, HeldRequest, HeldSample, RequestId, State, Turn};
@@ -99,7 +99,9 @@ impl GroupLedger {
         // An exporter that keeps repeating an old timestamp is not a backlog.
         let middle = &samples[samples.len() / 2];
         let is_new = self.newest_sent(source, middle) < Some(time_of(middle));
-        self.note_first_request(source, oldest, now);
+        if self.sources[source].first.is_none() {
+            self.note_first_request(source, samples, oldest, now);
+        }
         let (table, known) = (&self.table, &mut self.sources[source]);
         (known.position, known.newest) = (position, known.newest.max(newest));
         let reached = newest.min(self.present + CLOCK_AHEAD_TOLERANCE_MS);
@@ -127,12 +129,12 @@ impl GroupLedger {
     }
 
     /// Records a source's first request since tracking began, and the absence before it.
-    fn note_first_request(&mut self, source: Slot, oldest: i64, now: Millis) {
-        let TrackedSince { time, gapless_until } = self.tracked_since;
-        if self.sources[source].first.is_none() && oldest > gapless_until {
-            self.note_absence(source, [time, oldest], None, now);
+    fn note_first_request(&mut self, source: Slot, samples: &[Sample], oldest: i64, now: Millis) {
+        let from = self.on_first_request(samples);
+        if oldest > self.tracked_since.gapless_until {
+            self.note_absence(source, [from, oldest], None, now);
         }
-        self.sources[source].first.get_or_insert(oldest);
+        self.sources[source].first = Some(oldest);
     }
 
     /// Records that a source has nothing between two timestamps.

@@ -17,8 +17,12 @@ impl GroupLedger {
     /// Settles a sample that is redundant, or too late for the endpoints to accept.
     pub(super) fn on_covered(&mut self, link: Link, now: Millis) {
         let HeldSample { series, time, kind, .. } = self.held[link];
-        let rule = self.rule(series, self.table[series].stored());
+
         let may_be_lost = self.role == LedgerRole::Leads && kind != Kind::StaleMarker;
+        if may_be_lost {
+            self.check_evidence(link);
+        }
+        let rule = self.rule(series, self.table[series].stored());
         let Some(interval) = rule.interval(link).filter(|_| may_be_lost) else {
             return self.end(link, |counts| counts.covered += 1);
         };
@@ -36,6 +40,9 @@ impl GroupLedger {
         if let Some(first) = rule.first_stored_after(link, interval) {
             self.gaps.open_initial_gap(series, first, interval, now);
             if self.gaps.on_lost(series, time, interval) {
+                if time <= self.inherited_until {
+                    self.on_assumed_stored(link);
+                }
                 return self.end(link, |counts| counts.before_first += 1);
             }
         }

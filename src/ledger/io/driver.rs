@@ -39,6 +39,7 @@ use crate::ledger::io::memory::MemoryUse;
 use crate::ledger::io::placement::Placement;
 use crate::ledger::io::ranking::Ranking;
 use crate::ledger::io::shard_series::ShardSeries;
+use crate::ledger::reports::missed::Missed;
 use crate::ledger::reports::refused::RefusedSamples;
 use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
 use crate::ledger::reports::timeline::Timeline;
@@ -289,6 +290,8 @@ struct Reports {
     last: BTreeMap<SourceId, (u64, SampleCounts)>,
     /// The late, throttled, refused and skipped samples since the last report.
     losses: [Option<NotedLoss>; 4],
+    /// The samples that were taken for stored since the last report.
+    assumed: Missed,
     /// Limits the log lines about refused samples, which may recur with every scrape.
     refused_log_limit: LogRateLimit,
     /// Whether all sources are silent, as last reported to the loss list. `None` before that.
@@ -458,6 +461,17 @@ impl LedgerDriver {
             && source.mirror.reach() >= MirrorReach::OnlyHere
         {
             return IntakeOutcome::TransferInProgress;
+        }
+        if let Some(before) =
+            reading.as_ref().and_then(|it| self.ledger.check_first_request(&it.samples))
+        {
+            self.context.losses.assumptions.expect_rejections(
+                self.group.name.labels(),
+                before,
+                at.unix_now,
+            );
+            self.ranking.await_unheard(at.now);
+            self.follow_election(Some(source), at);
         }
         self.is_ranking_confirmed = true;
         if let Some(reading) = reading.as_ref().filter(|_| path == Path::ThroughMirror) {

@@ -7,16 +7,18 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::base::limits::SENDER_RETRIES_WITHIN;
+use crate::base::limits::{SENDER_BACKOFF_MAX, SENDER_RETRIES_WITHIN};
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{NodeRole, PinState};
 use crate::election::source::{Payload, SourceId};
 use crate::election::source_state::SourceState;
-use crate::ledger::state::sources::RankedSource;
+use crate::ledger::state::sources::{RankedSource, UNHEARD};
 
 /// A placeholder in the ranking for a source that is expected, but has not pushed to this node yet.
 const STAND_IN: SourceId = SourceId(u64::MAX);
+/// A Prometheus that could not reach this node retries within this time.
+const ONE_RETRY: Millis = Millis(SENDER_BACKOFF_MAX.0 + 2_000);
 
 /// The sources of a group in order of preference, as last read from the election.
 #[derive(Debug, Default)]
@@ -31,6 +33,8 @@ pub struct Ranking {
     most_sources: usize,
     /// At the last update, this node led the group and the group had a live source.
     was_led: bool,
+    /// Until this time an unknown number of sources may still come.
+    unheard_until: Millis,
 }
 
 impl Ranking {
@@ -87,16 +91,17 @@ impl Ranking {
             let back = self.sources.iter().filter(is_back).count();
             !is_led || back >= *count || now.since(*since) >= SENDER_RETRIES_WITHIN
         });
-        if self.expected.is_some() {
+        let unheard = (is_led && now < self.unheard_until).then_some(UNHEARD);
+        if let Some(id) = self.expected.map(|_| STAND_IN).or(unheard) {
             let seat = group.id.0 as u32;
-            ranked.push(RankedSource {
-                id: STAND_IN,
-                seat,
-                is_live: true,
-                defers_to_preferred: false,
-            });
+            ranked.push(RankedSource { id, seat, is_live: true, defers_to_preferred: false });
         }
         std::mem::replace(&mut self.ranked, ranked) != self.ranked
+    }
+
+    /// Ranks a placeholder from the next update on, for one retry of the senders.
+    pub fn await_unheard(&mut self, now: Millis) {
+        self.unheard_until = now.after(ONE_RETRY);
     }
 
     pub fn find(&self, source: SourceId) -> Option<&(Arc<GroupState>, Arc<SourceState>)> {
@@ -111,12 +116,12 @@ impl Ranking {
     pub fn is_best(&self, source: SourceId) -> bool {
         let Some(own) = self.ranked.iter().find(|it| it.id == source) else { return false };
         let mut live = self.ranked.iter().filter(|it| it.seat == own.seat && it.is_live);
-        live.next().is_none_or(|best| best.id == source || best.id == STAND_IN)
+        live.next().is_none_or(|best| [source, STAND_IN, UNHEARD].contains(&best.id))
     }
 
     /// Returns the number of live sources, including those that are expected back.
     pub fn live(&self) -> usize {
-        let live = || self.ranked.iter().filter(|it| it.is_live).count();
+        let live = || self.ranked.iter().filter(|it| it.is_live && it.id != UNHEARD).count();
         self.expected.map_or_else(live, |(count, _)| count)
     }
 }

@@ -10,6 +10,8 @@ pub struct ListedMisses {
     /// A standby's samples that the endpoints kept refusing.
     pub refused: Missed,
     pub skipped: Missed,
+    /// Samples that were dropped because the storage presumably has their rounds: no known loss.
+    pub assumed: Missed,
 }
 
 /// The samples that were given up for one reason.
@@ -23,6 +25,13 @@ pub struct Missed {
 }
 
 impl Missed {
+    pub fn add_all(&mut self, other: Missed) {
+        let spans = self.span.into_iter().chain(other.span);
+        self.span = spans.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
+        (self.samples, self.example) =
+            (self.samples + other.samples, self.example.or(other.example));
+    }
+
     pub fn add(&mut self, time: i64, example: (RequestId, u32)) {
         self.example.get_or_insert(example);
         let (from, to) = self.span.unwrap_or((time, time));

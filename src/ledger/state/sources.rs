@@ -50,6 +50,8 @@ pub struct Slot(pub u16);
 /// that the election never assigns.
 const UNKNOWN: SourceId = SourceId(u64::MAX - 1);
 
+/// Stands in the ranking for replicas that a new ledger may have, and has not heard yet.
+pub const UNHEARD: SourceId = SourceId(u64::MAX - 2);
 const SLOTS_MAX: usize = 1 << 15;
 /// Slots of forgotten sources that are kept unused. Two replicas that return with a backlog could
 /// otherwise swap slots, and the distance between their samples would be taken for the interval.
@@ -312,7 +314,7 @@ impl Sources {
 
     /// Returns the live and the lost sources, without those that the election has forgotten.
     pub fn known(&self) -> impl Iterator<Item = &Source> {
-        self.0.iter().filter(|source| source.rank != usize::MAX)
+        self.0.iter().filter(|source| source.rank != usize::MAX && source.id != UNHEARD)
     }
 
     /// Returns every slot, including unused ones.

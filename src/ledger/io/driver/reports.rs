@@ -15,6 +15,7 @@ use crate::ledger::reports::missed::{ListedMisses, Missed};
 use crate::ledger::reports::refused::{RefusedSamples, RetriedRequest};
 use crate::ledger::reports::timeline::Activity;
 use crate::ledger::rule::LedgerRole;
+use crate::upstream::assumptions::{Assumption, Ground};
 use crate::upstream::loss_list::{EXAMPLE_BYTES_MAX, Loss, LossCause};
 use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::series::SeriesId;
@@ -53,6 +54,18 @@ impl LedgerDriver {
     }
 
     fn report_losses(&mut self, now: UnixMillis) {
+        if let Missed { samples, span: Some((from, to)), .. } =
+            std::mem::take(&mut self.reports.assumed)
+        {
+            let (group, span) = (self.group.name.labels(), [from, to].map(UnixMillis));
+            self.context.losses.assumptions.add(Assumption {
+                group,
+                ground: Ground::BeforeLedger,
+                span,
+                samples,
+                noted: now,
+            });
+        }
         for NotedLoss { loss, example } in
             std::mem::take(&mut self.reports.losses).into_iter().flatten()
         {
@@ -153,7 +166,8 @@ impl LedgerDriver {
 
     /// Records the samples that were just given up, while their bodies are still available.
     pub(super) fn note_missed(&mut self) {
-        let ListedMisses { late, throttled, refused, skipped } = self.ledger.take_missed();
+        let ListedMisses { late, throttled, refused, skipped, assumed } = self.ledger.take_missed();
+        self.reports.assumed.add_all(assumed);
         let listed = [
             (late, LossCause::Late, LATE_MESSAGE),
             (throttled, LossCause::Throttled, THROTTLED_MESSAGE),

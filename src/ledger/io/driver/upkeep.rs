@@ -147,18 +147,17 @@ impl LedgerDriver {
         self.ledger.drop_doubles(low_mark, |it| self.bodies.get(&it).is_some_and(is_meant));
     }
 
-    /// Starts tracking. The storage may have any sample up to the group's known progress, or else
-    /// up to now.
+    /// Starts tracking. The storage may have any sample up to the group's known progress.
     fn begin_reading(&mut self, at: Moment) {
-        let tracked_since = match self.group.progress() {
-            Some(GroupProgress { newest, interval_max, .. }) => TrackedSince {
+        let recorded =
+            self.group.progress().map(|GroupProgress { newest, interval_max, .. }| TrackedSince {
                 time: newest.0,
                 gapless_until: newest.after(interval_max).0.max(newest.0),
-            },
-            None => TrackedSince { time: at.unix_now.0, ..TrackedSince::ALWAYS },
-        };
-        self.ledger
-            .set_tracked_since(self.transfers.take_tracked_since(at.now).unwrap_or(tracked_since));
+            });
+        match self.transfers.take_tracked_since(at.now).or(recorded) {
+            Some(tracked_since) => self.ledger.set_tracked_since(tracked_since),
+            None => self.ledger.begin_without_record(),
+        }
         (self.parses_bodies_since, self.single_source_since) = (Some(at.now), None);
     }
 

@@ -1,0 +1,45 @@
+//! The status' notes: assumptions and limits that are worth knowing, and no faults.
+
+use crate::admin::group_faults;
+use crate::admin::state::{AdminState, describe_group};
+use crate::base::limits::FAULTS_SHOWN_MAX;
+use crate::base::text::{counted, plain};
+use crate::election::source::GroupName;
+use crate::runtime::log::local_time;
+use crate::upstream::assumptions::{Assumption, Ground};
+
+/// Returns this node's notes, with only the first few of each kind.
+pub fn all(state: &AdminState) -> Vec<String> {
+    let groups = state.groups.all();
+    let assumptions = state.ledgers.context.losses.assumptions.recent(state.clock.unix_now());
+    [
+        first_few(assumptions.iter().map(assumption)),
+        first_few(groups.values().filter_map(|it| group_faults::notes(it))),
+    ]
+    .concat()
+}
+
+fn first_few(mut notes: impl Iterator<Item = String>) -> Vec<String> {
+    let mut shown =
+        Vec::from_iter(notes.by_ref().take(FAULTS_SHOWN_MAX).map(|it| plain(&it).into_owned()));
+    if let more @ 1.. = notes.count() {
+        shown.push(format!("notes like the one before in other places: {more}"));
+    }
+    shown
+}
+
+fn assumption(Assumption { group, ground, span, samples, .. }: &Assumption) -> String {
+    let why = match ground {
+        Ground::BeforeLedger => "that was before this node's ledger began",
+        Ground::Rejected => {
+            "that was before this node's ledger began, and the storage has rejected them"
+        }
+    };
+    let [from, to] = span.map(local_time);
+    format!(
+        "in {} the span from {from} to {to} is assumed to be stored, and Highlander has dropped \
+         {} of it: {why} (highlander verify checks the storage)",
+        describe_group(&GroupName::of_labels(group)),
+        counted(*samples, "sample")
+    )
+}

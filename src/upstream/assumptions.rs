@@ -1,0 +1,89 @@
+//! The spans in which samples were dropped because the storage presumably has their rounds.
+//!
+//! They are no known losses, so they raise no alert. The status names them, and an operator can
+//! check them against the storage.
+
+use crate::base::limits::{GROUPS_MAX, STANDBY_REMEMBERED};
+use crate::base::time::UnixMillis;
+use crate::runtime::copy_on_write::CopyOnWrite;
+
+/// Tenant and name of a group.
+pub type GroupLabels = (String, String);
+
+/// Samples of one group that were taken for stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assumption {
+    pub group: GroupLabels,
+    pub ground: Ground,
+    /// The oldest and the newest timestamp.
+    pub span: [UnixMillis; 2],
+    pub samples: u64,
+    /// When the entry last grew.
+    pub noted: UnixMillis,
+}
+
+/// The reason for taking samples for stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ground {
+    /// An earlier process or leader was in charge of their time.
+    BeforeLedger,
+    /// They are as old, and the storage has rejected them.
+    Rejected,
+}
+
+/// The assumptions of this process. Both lists have the latest entry first.
+#[derive(Debug, Default)]
+pub struct Assumptions {
+    all: CopyOnWrite<Vec<Assumption>>,
+    /// The groups that have begun on a backlog, each with the backlog's start and the ledger's.
+    backlogs: CopyOnWrite<Vec<(GroupLabels, [UnixMillis; 2])>>,
+}
+
+impl Assumptions {
+    /// Extends the group's recent entry with the same ground, or starts one.
+    pub fn add(&self, new: Assumption) {
+        self.all.update(|all| {
+            all.retain(|it| it.is_recent(new.noted));
+            let mut sum = new.clone();
+            for old in all.extract_if(.., |it| (&it.group, it.ground) == (&new.group, new.ground)) {
+                sum.span = [sum.span[0].min(old.span[0]), sum.span[1].max(old.span[1])];
+                sum.samples = sum.samples.saturating_add(old.samples);
+            }
+            all.insert(0, sum);
+            all.truncate(GROUPS_MAX);
+        });
+    }
+
+    /// Records that a ledger begins now, and may send rounds from `before` that the storage has.
+    pub fn expect_rejections(&self, group: GroupLabels, before: UnixMillis, now: UnixMillis) {
+        self.backlogs.update(|all| {
+            all.retain(|it| it.0 != group);
+            all.insert(0, (group.clone(), [before, now]));
+            all.truncate(GROUPS_MAX);
+        });
+    }
+
+    /// Returns whether the storage may have rejected a request with this span for having it already.
+    pub fn is_rejection_expected(&self, group: &GroupLabels, [from, to]: [UnixMillis; 2]) -> bool {
+        self.backlogs
+            .load()
+            .iter()
+            .any(|(of, [before, began])| of == group && from < *before && to < *began)
+    }
+
+    /// Removes the entries of the groups that match, and returns their number.
+    pub fn acknowledge(&self, is_meant: impl Fn(&GroupLabels) -> bool) -> usize {
+        self.all.update(|all| all.extract_if(.., |it| is_meant(&it.group)).count())
+    }
+
+    /// Returns the entries of the last day.
+    pub fn recent(&self, now: UnixMillis) -> Vec<Assumption> {
+        self.all.load().iter().filter(|it| it.is_recent(now)).cloned().collect()
+    }
+}
+
+impl Assumption {
+    fn is_recent(&self, now: UnixMillis) -> bool {
+        now < self.noted.after(STANDBY_REMEMBERED)
+    }
+}
