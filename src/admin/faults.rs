@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::admin::state::{AdminState, EndpointQueue, GroupsByName, core_tick_age, describe_group};
-use crate::admin::{completeness, flow, group_faults, losses, waiting};
+use crate::admin::{completeness, discards, flow, group_faults, losses, waiting};
 use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND_AFTER};
 use crate::base::text::plain;
 use crate::base::time::{Millis, UnixMillis};
@@ -301,6 +301,7 @@ impl AdminState {
         faults.extend(faults_of_kind(&groups, OddReplica, |it| {
             self.groups.replica_values.lock_blocking().kept_label_note(&it.name, now)
         }));
+        faults.extend(faults_of_kind(&groups, OddReplica, |it| discards::fault(it, now)));
         let upstreams = self.upstreams.load();
         let is_passed_on = |name: &str| upstreams.endpoints.iter().any(|it| !it.replaces(name));
         faults.extend(faults_of_kind(&groups, OtherCredentials, |it| {

@@ -1,7 +1,7 @@
 //! The status' notes: assumptions and limits that are worth knowing, and no faults.
 
-use crate::admin::group_faults;
 use crate::admin::state::{AdminState, describe_group};
+use crate::admin::{discards, group_faults};
 use crate::base::limits::FAULTS_SHOWN_MAX;
 use crate::base::text::{counted, plain};
 use crate::election::source::GroupName;
@@ -14,6 +14,7 @@ pub fn all(state: &AdminState) -> Vec<String> {
     let assumptions = state.ledgers.context.losses.assumptions.recent(state.clock.unix_now());
     [
         first_few(assumptions.iter().map(assumption)),
+        first_few(groups.values().filter_map(|it| discards::note(it, state.clock.now()))),
         first_few(groups.values().filter_map(|it| group_faults::notes(it))),
     ]
     .concat()

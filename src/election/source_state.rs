@@ -21,7 +21,7 @@ use crate::election::refusals::RefusalLog;
 use crate::election::source::{GroupId, Payload, SourceId, SourceName, Weight};
 use crate::election::tenant_hints::{CredentialLog, DestinationLog};
 use crate::wire::http::head::Persistence;
-use crate::wire::remote_write::announcement::Intent;
+use crate::wire::remote_write::announcement::{BodyKind, Intent};
 use crate::wire::remote_write::samples::Reading;
 
 /// Value of `attached_connections` for a forgotten source: no connection may attach any more.
@@ -65,6 +65,9 @@ pub struct SourceState {
     has_written: AtomicBool,
     /// The data was recognised as metrics, and so is not from a scanner.
     has_sent_metrics: AtomicBool,
+    /// The source has sent remote write, merged or not; and data in another protocol.
+    has_announced_write: AtomicBool,
+    has_sent_other: AtomicBool,
     /// The silence timeout that the next leader should apply to this source.
     failover_timeout: AtomicU64,
     /// The current silence timeout, or [`NEVER`].
@@ -102,6 +105,9 @@ pub struct SourceState {
 struct CoreActivity {
     last_heard: AtomicU64,
     requests: AtomicU64,
+    /// The requests with data that were acknowledged unread, and the time of the last.
+    discarded: AtomicU64,
+    discarded_at: AtomicU64,
     in_flight: AtomicU32,
     /// Time of the last response times four, plus its [`SenderReaction`].
     last_answer_stamp: AtomicU64,
@@ -176,6 +182,8 @@ impl SourceState {
             has_read: AtomicBool::new(false),
             has_written: AtomicBool::new(false),
             has_sent_metrics: AtomicBool::new(false),
+            has_announced_write: AtomicBool::new(false),
+            has_sent_other: AtomicBool::new(false),
             failover_timeout: AtomicU64::new(RESTART_PROMOTION_GRACE.0),
             lost_after: AtomicU64::new(NEVER),
             clock_offset: AtomicI64::new(NO_OFFSET),
@@ -262,6 +270,22 @@ impl SourceState {
         // Relaxed: the values have one writer and guard no other data.
         traces.last_heard.store(now.0, Ordering::Relaxed);
         traces.requests.store(traces.requests.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+    }
+
+    /// Counts a standby's request that is acknowledged without being kept.
+    pub fn on_discarded(&self, core: usize, now: Millis) {
+        let CoreActivity { discarded, discarded_at, .. } = &*self.cores[core];
+        // Relaxed: the values have one writer and guard no other data.
+        discarded.store(discarded.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        discarded_at.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Returns the number of discarded requests, and the time of the last.
+    pub fn discarded(&self) -> (u64, Millis) {
+        // Relaxed: see `on_discarded`.
+        let count = self.cores.iter().map(|it| it.discarded.load(Ordering::Relaxed)).sum();
+        let last = self.cores.iter().map(|it| it.discarded_at.load(Ordering::Relaxed)).max();
+        (count, Millis(last.unwrap_or(0)))
     }
 
     /// Counts a request as in flight to the endpoint.
@@ -462,6 +486,25 @@ impl SourceState {
     pub fn has_sent_metrics(&self) -> bool {
         // Relaxed, here and below: the flags guard no other data.
         self.has_sent_metrics.load(Ordering::Relaxed)
+    }
+
+    /// Records the protocol of a request with data.
+    pub fn on_body(&self, kind: BodyKind) {
+        raise(if kind == BodyKind::Other {
+            &self.has_sent_other
+        } else {
+            &self.has_announced_write
+        });
+    }
+
+    pub fn has_sent_remote_write(&self) -> bool {
+        self.has_announced_write.load(Ordering::Relaxed)
+            || self.sends_remote_write.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the source has sent data that is not remote write.
+    pub fn has_sent_other(&self) -> bool {
+        self.has_sent_other.load(Ordering::Relaxed)
     }
 
     pub fn is_writer(&self) -> bool {

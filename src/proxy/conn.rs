@@ -26,7 +26,7 @@ use crate::base::limits::{
     LARGE_READ_CONNECTIONS_MAX, LEADER_WAIT_TIMEOUT, TICK_100MS, ZERO_COPY_BODY_BYTES_MIN,
 };
 use crate::base::time::{Millis, Nanos};
-use crate::election::group_view::RouteDecision;
+use crate::election::group_view::{NodeRole, RouteDecision};
 use crate::election::source::{MergeMode, Payload};
 use crate::ledger::io::body_reader::{DecodedBody, OutgoingContent};
 use crate::proxy::authenticator::{AuthDecision, Authenticator};
@@ -88,6 +88,8 @@ struct InboundRequest {
     /// The kind of body that the headers announce: a version of remote write, or something else.
     announcement: BodyKind,
     intent: Intent,
+    /// The request is forwarded without an election, see [`SourceResolver::lets_pass`].
+    is_passing: bool,
     /// When the head was parsed, for the request duration histogram.
     began: Nanos,
 }
@@ -227,6 +229,7 @@ impl SourceConn {
             _ if self.resolver.carries_journal_copies() => {
                 self.receive_journal_copies(&request, body).await
             }
+            None if request.is_passing => self.forward_non_remote_write(&request, body).await,
             Some(protocol) if has_labels && request.body_use == BodyUse::Keep => {
                 // Boxed to keep the future of the common case small.
                 Box::pin(self.follow_route_by_replica(&request, body, protocol)).await
@@ -360,8 +363,14 @@ impl SourceConn {
         let announcement = BodyKind::of(&head);
         let protocol = announced_protocol(announcement);
         let config = self.core.config();
+        let intent = Intent::of(&head, announcement);
+        let is_passing =
+            announcement == BodyKind::Other && intent != Intent::Read && self.resolver.lets_pass();
         // This only predicts how to read the body. `follow_route` decides once it is complete.
-        let likely_route = self.resolver.judge(payload_kind(protocol, config.merge));
+        let likely_route = match is_passing {
+            true => RouteDecision::Forward,
+            false => self.resolver.judge(payload_kind(protocol, config.merge)),
+        };
         // The body is needed for the counts in a 2.0 response, or because its replica labels may
         // name a different source.
         let is_needed = protocol == Some(Protocol::V2)
@@ -397,7 +406,8 @@ impl SourceConn {
                 && (config.identity_config.replica_labels.is_empty()
                     || self.resolver.leaves_labels_to_leader()),
             announcement,
-            intent: Intent::of(&head, announcement),
+            intent,
+            is_passing,
             began: self.core.nanos(),
             config,
         };
@@ -531,8 +541,11 @@ impl SourceConn {
         mut body: ReceivedBody,
     ) -> Result<Persistence, RequestError> {
         use RouteDecision::{AnswerOnly, Elect, Forward, Hold, Park, Relay};
-        let mut route =
-            self.resolver.on_request(request.payload(), request.intent, request.persistence)?;
+        let mut route = self.resolver.on_request(
+            request.payload(),
+            (request.announcement, request.intent),
+            request.persistence,
+        )?;
         let mut parked_until = None;
         loop {
             // Each arm either returns, or falls through because the group has no leader right now.
@@ -591,6 +604,10 @@ impl SourceConn {
         }
         let bytes = body.owned.as_ref().map_or(body.bytes, |it| it.body().len());
         self.count(Counter::Standby, Counter::StandbyBytes, bytes);
+        // A mirror discards what the leader gets too.
+        if request.intent != Intent::Read && self.resolver.group().view().role == NodeRole::Leader {
+            self.resolver.source().on_discarded(self.core.handle.index, self.core.cached_now());
+        }
         let counts = match request.protocol() {
             Some(Protocol::V2) => {
                 let write = self.write_request(request, &mut body, Protocol::V2);

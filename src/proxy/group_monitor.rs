@@ -14,20 +14,22 @@ use crate::election::promotion::{Candidate, GroupSnapshot, WantedSource};
 use crate::election::seat_history::{Promotion, SeatHistory};
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
+use crate::proxy::discard_watch::DiscardWatch;
 use crate::proxy::silence_watch::SilenceWatch;
 
 #[derive(Debug, Default)]
 pub struct GroupMonitor {
     histories: BTreeMap<SourceId, Box<SourceHistory>>,
     /// The group's sources as the election sees them, as of the last update.
-    candidates: Vec<Candidate>,
+    pub candidates: Vec<Candidate>,
     is_lead_certain: bool,
     /// The promoted source at the previous 100 ms tick.
     promoted: Option<SourceId>,
     /// Tracks the live sources, to detect that the group has lost its last standby.
     standby_tracker: StandbyTracker,
-    /// From the first write on, sources that only read are no candidates.
-    has_writers: bool,
+    /// Whether the group has had writers, and remote write. Each turns some sources into bystanders.
+    has_had: [bool; 2],
+    pub discards: DiscardWatch,
     pub silence: SilenceWatch,
     /// When this node last led the group while it was kept in silence.
     pub kept_at: Option<Millis>,
@@ -82,12 +84,14 @@ impl GroupMonitor {
     pub fn update(&mut self, group: &GroupState, now: Millis) {
         self.is_lead_certain = group.is_lead_certain(now);
 
-        if !self.has_writers && group.has_writers() {
-            (self.has_writers, self.standby_tracker) = (true, StandbyTracker::default());
+        let has_had =
+            [self.has_had[0] || group.has_writers(), self.has_had[1] || group.has_remote_write()];
+        if std::mem::replace(&mut self.has_had, has_had) != has_had {
+            self.standby_tracker = StandbyTracker::default();
         }
         self.candidates.clear();
-        let (may_reconnect, has_writers) = (group.is_in_reconnect_grace(now), self.has_writers);
-        for source in group.sources().all.iter().filter(|it| !(has_writers && it.is_reader())) {
+        let may_reconnect = group.is_in_reconnect_grace(now);
+        for source in group.sources().all.iter().filter(|it| !group.is_bystander(it)) {
             let mut presence = source_presence(source, may_reconnect);
             // Skip a source that has not sent a complete request yet.
             if presence.last_heard == Millis(0) {
@@ -240,10 +244,6 @@ impl GroupMonitor {
             now,
             unix_now,
         }
-    }
-
-    pub fn candidates(&self) -> &[Candidate] {
-        &self.candidates
     }
 }
 

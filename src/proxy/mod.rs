@@ -27,6 +27,7 @@ pub mod acceptor;
 pub mod authenticator;
 pub mod conn;
 pub mod core;
+pub mod discard_watch;
 pub mod failed_replays;
 pub mod fan_out;
 pub mod group_monitor;

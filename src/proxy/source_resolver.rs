@@ -33,7 +33,7 @@ use crate::wire::http::credentials::{CredentialReader, Credentials};
 use crate::wire::http::forwarded;
 use crate::wire::http::head::{Head, Parameters, Persistence};
 use crate::wire::http::reply::Refusal;
-use crate::wire::remote_write::announcement::Intent;
+use crate::wire::remote_write::announcement::{BodyKind, Intent};
 use crate::wire::remote_write::replica_labels::{ReplicaValue, Tally};
 
 /// A relaying node reads a connection's requests for a usual scrape interval, to see whether any
@@ -94,8 +94,8 @@ pub struct SourceResolver {
     is_mirror: bool,
     /// The registered group and source for `claimed`, set once a request is complete.
     resolved: Option<ResolvedSource>,
-    /// The current request only reads, in a group that has writers. It is no sign of life.
-    is_passing_read: bool,
+    /// The current request is a bystander's, such as a health check. It is no source's sign of life.
+    is_passing: bool,
     /// The source is known to have asked for the end of this connection.
     has_asked_to_close: bool,
     /// The token for requests that this node relays.
@@ -240,7 +240,7 @@ impl SourceResolver {
             credentials: CredentialReader::default(),
             is_shared_connection: false,
             resolved: None,
-            is_passing_read: false,
+            is_passing: false,
             has_asked_to_close: false,
             own_relay_token: RefCell::default(),
         }
@@ -299,7 +299,7 @@ impl SourceResolver {
 
     /// Finds the source that a head names.
     pub fn identify(&mut self, head: &Head<'_>) -> Result<(), Refusal> {
-        self.is_passing_read = false;
+        self.is_passing = false;
         let config = self.core.config();
         let tenant_lines = || head.lines_named(&config.identity_config.tenant_headers.names);
         let token = head.relay_token.filter(|_| config.relay.is_some()).unwrap_or_default();
@@ -619,7 +619,7 @@ impl SourceResolver {
     pub fn on_request(
         &mut self,
         payload: Payload,
-        intent: Intent,
+        (kind, intent): (BodyKind, Intent),
         persistence: Persistence,
     ) -> Result<RouteDecision, Refusal> {
         let has_writers = |it: &ClaimedIdentity| self.core.groups.has_writers(&it.group);
@@ -631,10 +631,13 @@ impl SourceResolver {
         let source = self.source();
         // Not after the response: another core may have the source's next request by then.
         source.on_connection(persistence);
+        if intent != Intent::Read {
+            source.on_body(kind);
+        }
         if source.on_intent(intent)
-            && let Some(reader) = self.group().promoted_reader()
+            && let Some(bystander) = self.group().promoted_bystander()
         {
-            self.core.publish(self.group(), Event::Left(reader));
+            self.core.publish(self.group(), Event::Left(bystander));
         }
         if self.is_shared_connection {
             source.on_shared_connection();
@@ -652,10 +655,36 @@ impl SourceResolver {
         self.decide(payload)
     }
 
+    /// Returns whether data that is not remote write bypasses the election, because nothing suggests
+    /// that its sender is a replica. It makes no source, so any number of applications can push.
+    pub fn lets_pass(&mut self) -> bool {
+        // On a balancer's connection, `claimed` has the name of the previous request's replica.
+        let has_labels = !self.identity_config.replica_labels.is_empty();
+        let own = if has_labels { &self.identity_from_head } else { &self.claimed };
+        let Some(ClaimedIdentity { group, name, weight: Weight(0), hop, login_of_unnamed, .. }) =
+            own
+        else {
+            return false;
+        };
+        let groups = &self.core.groups;
+        let is_relaying = || {
+            groups.all().get(group).is_some_and(|it| matches!(it.view().role, NodeRole::Relay(_)))
+        };
+        let is_decided_here = match hop {
+            // Only the leader knows the names of all sources.
+            Hop::FromSource => login_of_unnamed.is_some() || !is_relaying(),
+            Hop::FromNode => true,
+            Hop::CopiesOfNode => false,
+        };
+        self.is_passing = is_decided_here && groups.is_beside_remote_write(group, name);
+        self.resolved.take_if(|it| self.is_passing && it.source.name == *name);
+        self.is_passing
+    }
+
     /// Routes a read in a group that has writers. It makes no source, keeps none alive and promotes
     /// none: a balancer's health check would otherwise pass for a standby.
     fn on_passing_read(&mut self) -> Result<RouteDecision, Refusal> {
-        self.is_passing_read = true;
+        self.is_passing = true;
         let ClaimedIdentity { group, name, .. } =
             self.claimed.as_ref().expect("a head came before");
         if !self.core.groups.is_writer(group, name) {
@@ -785,7 +814,7 @@ impl SourceResolver {
     /// Records that the source got a response, and how it is expected to react, for example by
     /// retrying.
     pub fn on_answered(&self, effect: SenderReaction) {
-        if let Some(resolved) = self.resolved.as_ref().filter(|_| !self.is_passing_read) {
+        if let Some(resolved) = self.resolved.as_ref().filter(|_| !self.is_passing) {
             resolved.source.on_answered(self.core.handle.index, self.core.now(), effect);
         }
     }
@@ -808,7 +837,7 @@ impl SourceResolver {
 
     /// Records that a response has ended the connection, unless its request has said so already.
     pub fn on_closing(&self) {
-        let is_news = !self.is_passing_read && !self.has_asked_to_close;
+        let is_news = !self.is_passing && !self.has_asked_to_close;
         if let Some(resolved) = self.resolved.as_ref().filter(|_| is_news) {
             resolved.source.on_connection(Persistence::Close);
         }

@@ -142,6 +142,7 @@ impl Ticker {
                     monitor.publish_lost_standby((group, &self.groups), &self.settings.expiry, now);
                 }
             }
+            monitor.discards.update(group, &monitor.candidates, &self.ledgers.context, at);
             if may_elect {
                 self.elect(group, monitor, now, is_tick);
             }
@@ -176,7 +177,7 @@ impl Ticker {
     /// Replaces the promoted source if another should take over or, on a health tick, if it is
     /// silent.
     fn elect(&self, group: &Arc<GroupState>, monitor: &GroupMonitor, now: Millis, is_tick: bool) {
-        self.publish(group, group.promoted_reader().map(|it| (Event::Left(it), Millis(0))));
+        self.publish(group, group.promoted_bystander().map(|it| (Event::Left(it), Millis(0))));
         let wanted = self.wanted_source(group, now);
         let snapshot = |view| monitor.snapshot(view, wanted, now, self.clock.unix_now());
         let event = snapshot(**group.view())
@@ -232,7 +233,7 @@ impl Ticker {
             monitor.kept_at = Some(now);
         }
         let are_expected = has_room && monitor.kept_at.is_some_and(|it| now.since(it) < span);
-        let candidates = monitor.candidates();
+        let candidates = &monitor.candidates;
         let is_over = |candidate: &Candidate| {
             // If the source were forgotten between two scrapes, its push interval could never be
             // learned.
@@ -243,10 +244,8 @@ impl Ticker {
         };
         group.forget(|source| {
             let candidate = candidates.iter().find(|c| c.heard.source == source.id);
-            let is_no_candidate = || {
-                source.presence().last_heard == Millis(0)
-                    || source.is_reader() && group.has_writers()
-            };
+            let is_no_candidate =
+                || source.presence().last_heard == Millis(0) || group.is_bystander(source);
             // `forget` keeps a connected source regardless of this result.
             Some(source.id) != promoted
                 && !source.was_inherited_within(span, now)

@@ -44,7 +44,7 @@ pub(super) struct LentBuffer {
 }
 
 impl SourceConn {
-    /// Forwards a promoted source's request that is not remote write to the first endpoint.
+    /// Forwards a request that is not remote write to the first endpoint.
     pub(super) async fn forward_non_remote_write(
         &mut self,
         request: &InboundRequest,
@@ -222,8 +222,8 @@ impl SourceConn {
         id: EndpointId,
     ) -> (SendResult, LentBuffer) {
         let (outgoing, lent) = self.lend(request, framing, body);
-        let _in_flight = self.resolver.in_flight();
-        let may_send = || self.resolver.group().may_send(|| self.core.now());
+        let _in_flight = (!request.is_passing).then(|| self.resolver.in_flight());
+        let may_send = || request.is_passing || self.resolver.group().may_send(|| self.core.now());
         let context = self.core.send_context(&request.config);
         let to = Recipient { context: &context, slot: &self.slot, id, may_send: &may_send };
         let sent = match request.announcement {

@@ -87,8 +87,11 @@ impl SourceConn {
             && let RouteDecision::Relay(to) = self.resolver.judge(request.payload())
             && let Some(encoding) = self.encoding_in_place(request, body, to)
             && let Some(token) = self.resolver.own_relay_token()
-            && self.resolver.on_request(request.payload(), request.intent, request.persistence)?
-                == RouteDecision::Relay(to)
+            && self.resolver.on_request(
+                request.payload(),
+                (request.announcement, request.intent),
+                request.persistence,
+            )? == RouteDecision::Relay(to)
             && let LeaderAnswer::Answered(upstream, answer) =
                 self.relay_in_place(request, body, (to, &token), encoding).await
         {
