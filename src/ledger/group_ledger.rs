@@ -684,6 +684,12 @@ impl GroupLedger {
             .is_some_and(|it| !it.is_marker())
     }
 
+    /// Returns a counter's last value, and whether its sources have different totals.
+    pub fn counter(&self, series: SeriesId) -> Option<(f64, bool)> {
+        let index = self.table.find(series)?;
+        Some((self.counters.total(index)?, self.counters.is_per_replica(index)))
+    }
+
     /// Returns whether a source has sent any `up`.
     pub fn scrapes(&self, source: SourceId) -> bool {
         self.sources.slot_of(source).is_some_and(|it| self.sources[it].scrapes_since.is_some())

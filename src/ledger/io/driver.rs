@@ -657,7 +657,9 @@ impl LedgerDriver {
         let weight = |source| self.ranking.find(source).map(|(_, it)| it.heard().weight);
         let differ_in_weight = &|[one, other]: [SourceId; 2]| weight(one) != weight(other);
         let (hasher, sends) = (&self.context.hasher, &sends);
-        let context = WatchContext { hasher, sends, differ_in_weight, has_replica_labels, now };
+        let counter = &|series| self.ledger.counter(series);
+        let context =
+            WatchContext { hasher, sends, counter, differ_in_weight, has_replica_labels, now };
         self.labels.on_request(source, reading, &context);
         if self.labels.aliases() != &self.published.aliases.load()[..] {
             self.published.aliases.store(Arc::new(self.labels.aliases().to_vec()));

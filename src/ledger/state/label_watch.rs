@@ -6,8 +6,8 @@
 //! an [`Alias`] gives both series one identity.
 //!
 //! The machines of a fleet also send series that differ in only one label, such as `host`. So a
-//! label counts only with further evidence of replicas: common targets, different weights, or the
-//! label's name.
+//! label counts only with further evidence of replicas: different weights, the label's name, or
+//! the [same targets](super::same_targets).
 //!
 //! The first request must be enough to find a pair, and four examples can mislead: two shards may
 //! both scrape themselves. So a pair is checked again as long as both sources push, and dissolved
@@ -18,8 +18,9 @@ use std::collections::{BTreeMap, HashSet, VecDeque};
 use crate::base::time::Millis;
 use crate::election::replica_notes::ReplicaNote;
 use crate::election::source::SourceId;
+use crate::ledger::state::same_targets::{Agreement, WatchedCounters, is_remote};
 use crate::wire::remote_write::labels::LabelSet;
-use crate::wire::remote_write::samples::{Alias, Kind, Reading};
+use crate::wire::remote_write::samples::{Alias, Kind, Reading, Role};
 use crate::wire::remote_write::series::{SeriesHasher, SeriesId};
 
 /// Requests per source whose examples are kept: 64 series, enough to distinguish 90 % from 50 %.
@@ -78,6 +79,10 @@ pub struct LabelWatch {
     pairs: Vec<Pair>,
     /// Label values that count as equal, so that both sources of a pair get the same series IDs.
     aliases: Vec<Alias>,
+    /// The evidence about sources that only their targets' names suggest as a pair.
+    agreements: BTreeMap<[SourceId; 2], Agreement>,
+    /// Since when sources were wrongly paired, until [`LabelWatch::take_refuted`].
+    refuted_since: Option<Millis>,
 }
 
 /// What replica label detection needs to know from the ledger and the configuration.
@@ -85,6 +90,8 @@ pub struct WatchContext<'c> {
     pub hasher: &'c SeriesHasher,
     /// True if the ledger knows that a source sends a series. Includes the current request.
     pub sends: &'c dyn Fn(SourceId, SeriesId) -> bool,
+    /// Returns a counter's last value, and whether its sources have different totals.
+    pub counter: &'c dyn Fn(SeriesId) -> Option<(f64, bool)>,
     /// True if the operator has given two sources different weights.
     pub differ_in_weight: &'c dyn Fn([SourceId; 2]) -> bool,
     /// The operator has configured the replica labels, so no other label is treated as one.
@@ -98,6 +105,9 @@ struct Pair {
     /// The source that was seen first, then the other.
     sources: [SourceId; 2],
     differences: Vec<Difference>,
+    /// Only the names of their targets suggest that the sources are replicas.
+    is_by_targets: bool,
+    since: Millis,
 }
 
 /// A label and its value in each source of a pair. The value is empty in a source without the
@@ -118,16 +128,25 @@ impl LabelWatch {
             self.heard += 1;
             WatchedSource { seniority: self.heard, ..WatchedSource::default() }
         });
+        if self.pairs.iter().any(|it| it.is_by_targets && it.sources.contains(&source)) {
+            watched.counters.on_request(&reading.samples);
+        }
         if !watched.on_request(reading, context.now) {
             return;
         }
+        watched.counters.0.retain(|series| (context.sends)(source, *series));
         watched.study(|example, change| {
             (context.sends)(source, identity(example, &[change], &self.aliases, context.hasher))
         });
         if !context.has_replica_labels {
             self.dissolve_pairs(source, context);
-            self.find_pairs(source, context);
+            self.find_pairs(source, reading, context);
         }
+    }
+
+    /// Returns since when a pair has stood that its counters have just refuted.
+    pub fn take_refuted(&mut self) -> Option<Millis> {
+        self.refuted_since.take()
     }
 
     /// Forgets sources. An alias stays while any source has its value, so that the series of that
@@ -135,6 +154,7 @@ impl LabelWatch {
     pub fn retain(&mut self, is_known: impl Fn(SourceId) -> bool) {
         self.sources.retain(|source, _| is_known(*source));
         self.pairs.retain(|pair| pair.sources.into_iter().all(&is_known));
+        self.agreements.retain(|sources, _| sources.iter().copied().all(&is_known));
         let is_used =
             |it: &Alias| self.sources.values().any(|source| source.has(&it.name, &it.from));
         self.aliases.retain(is_used);
@@ -167,7 +187,7 @@ impl LabelWatch {
         self.pairs.iter().find(|pair| pair.sources == [one, other] || pair.sources == [other, one])
     }
 
-    fn find_pairs(&mut self, source: SourceId, context: &WatchContext<'_>) {
+    fn find_pairs(&mut self, source: SourceId, reading: &Reading, context: &WatchContext<'_>) {
         let others = self.sources.keys().filter(|other| **other != source).take(COMPARED_MAX);
         for other in others.copied().collect::<Vec<_>>() {
             if self.pair(source, other).is_some() {
@@ -179,11 +199,50 @@ impl LabelWatch {
             // With few examples a target label looks constant too, so try each label alone first.
             let together = Some(&all[..]).filter(|all| all.len() > 1);
             let mut tried = all.chunks(1).chain(together);
-            if let Some(found) = tried.find(|it| self.is_pair(sources, it, context)) {
+            let Some(found) = tried.find(|it| self.is_pair(sources, it, context)) else { continue };
+            let is_by_targets = !are_meant_as_pair(sources, found, context);
+            let pair =
+                Pair { sources, differences: found.to_vec(), is_by_targets, since: context.now };
+            if !is_by_targets
+                || self.compare_totals(&pair, (source, reading), context).allows_pair()
+            {
                 found.iter().for_each(|difference| self.add_alias(difference));
-                self.pairs.push(Pair { sources, differences: found.to_vec() });
+                self.pairs.push(pair);
             }
         }
+    }
+
+    /// Compares the counters among a request's examples with those of the pair's other source.
+    fn compare_totals(
+        &mut self,
+        pair: &Pair,
+        (source, reading): (SourceId, &Reading),
+        context: &WatchContext<'_>,
+    ) -> Agreement {
+        let other = usize::from(pair.sources[0] == source);
+        let changes =
+            Vec::from_iter(pair.differences.iter().map(|it| (&*it.name, &*it.values[other])));
+        let agreement = self.agreements.entry(pair.sources).or_default();
+        for (place, example) in reading.examples.iter().filter(|it| has_remote_target(&it.1)) {
+            let own = reading
+                .samples
+                .get(*place as usize)
+                .filter(|it| (it.role, it.kind) == (Role::Counter, Kind::Value));
+            let twin = identity(example, &changes, &self.aliases, context.hasher);
+            if let Some((own, (total, _))) = own.zip((context.counter)(twin)) {
+                agreement.on_totals(own.value.get(), total);
+            }
+        }
+        *agreement
+    }
+
+    /// Returns whether most counters that both sources of a pair send have different totals.
+    fn is_refuted(&self, pair: &Pair, context: &WatchContext<'_>) -> bool {
+        let watched = self.sources[&pair.sources[1]].counters.0.iter().copied();
+        let common = watched.filter(|series| (context.sends)(pair.sources[0], *series));
+        let votes =
+            common.filter_map(context.counter).map(|(_, differs)| if differs { 1 } else { -1 });
+        pair.is_by_targets && votes.sum::<i32>() > 0
     }
 
     /// True if the other source sends half of one source's latest examples, once its label values
@@ -194,8 +253,7 @@ impl LabelWatch {
         differences: &[Difference],
         context: &WatchContext<'_>,
     ) -> bool {
-        let is_usual = |it: &Difference| memchr::memmem::find(&it.name, USUAL_NAME).is_some();
-        let are_meant = (context.differ_in_weight)(sources) || differences.iter().any(is_usual);
+        let are_meant = are_meant_as_pair(sources, differences, context);
         [(0, 1), (1, 0)].into_iter().any(|(own, other)| {
             let changes: Vec<_> =
                 differences.iter().map(|it| (&*it.name, &*it.values[other])).collect();
@@ -205,8 +263,8 @@ impl LabelWatch {
                 let sends = |side: usize, series| (context.sends)(sources[side], series);
                 // If one source sends both series, the label distinguishes series, not replicas.
                 let is_apart = real != twin && (sends(own, twin) || sends(other, real));
-                let has_target = !value_of(example, b"instance").is_empty();
-                sends(other, twin) && !is_apart && (are_meant || has_target)
+
+                sends(other, twin) && !is_apart && (are_meant || has_remote_target(example))
             };
             percent(self.sources[&sources[own]].requests.back().into_iter().flatten(), is_twin)
                 >= 50
@@ -232,9 +290,16 @@ impl LabelWatch {
     /// Drops the pairs of this source that no longer look like replicas, and their aliases.
     fn dissolve_pairs(&mut self, source: SourceId, context: &WatchContext<'_>) {
         let is_wrong = |pair: &Pair| {
-            pair.sources.contains(&source) && !self.is_pair_still_valid(pair, context)
+            pair.sources.contains(&source)
+                && (!self.is_pair_still_valid(pair, context) || self.is_refuted(pair, context))
         };
         let (wrong, pairs): (Vec<Pair>, Vec<Pair>) = self.pairs.iter().cloned().partition(is_wrong);
+        for pair in &wrong {
+            if self.is_refuted(pair, context) {
+                self.agreements.entry(pair.sources).or_default().is_refuted = true;
+                self.refuted_since.get_or_insert(pair.since);
+            }
+        }
         let is_of = |pairs: &[Pair], alias: &Alias| {
             let mut differences = pairs.iter().flat_map(|pair| &pair.differences);
             differences.any(|it| it.name == alias.name && it.values.contains(&alias.from))
@@ -290,6 +355,7 @@ struct WatchedSource {
     pair_label: Option<&'static str>,
     /// The source sends each series under several values of this label.
     repeating_label: Option<String>,
+    counters: WatchedCounters,
 }
 
 impl WatchedSource {
@@ -402,6 +468,23 @@ impl WatchedSource {
         let constant = self.constants.iter().find(|it| *it.0 == *name).map(|it| &*it.1);
         constant.or_else(|| self.examples().all(|it| value_of(it, name).is_empty()).then_some(&[]))
     }
+}
+
+/// Returns whether the operator has marked two sources as replicas, by weights or by a label's name.
+fn are_meant_as_pair(
+    sources: [SourceId; 2],
+    differences: &[Difference],
+    context: &WatchContext<'_>,
+) -> bool {
+    (context.differ_in_weight)(sources) || differences.iter().any(|it| has_usual_name(&it.name))
+}
+
+fn has_usual_name(label: &[u8]) -> bool {
+    memchr::memmem::find(label, USUAL_NAME).is_some()
+}
+
+fn has_remote_target(example: &LabelSet) -> bool {
+    is_remote(value_of(example, b"instance"))
 }
 
 /// Labels that are constant in both sources, with a value that the other source never shows.
@@ -530,6 +613,7 @@ mod tests {
             let context = WatchContext {
                 hasher: &SeriesHasher::new(7),
                 sends: &|source, series| self.sent.contains(&(source, series)),
+                counter: &|_| None,
                 differ_in_weight: &|_| self.has_weights,
                 has_replica_labels: self.has_replica_labels,
                 now: self.now,

@@ -16,6 +16,7 @@ pub mod pacing;
 pub mod pairing;
 pub mod progress;
 pub mod retries;
+pub mod same_targets;
 pub mod scrapes;
 pub mod series;
 pub mod sources;

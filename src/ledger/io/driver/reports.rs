@@ -25,6 +25,8 @@ const LATE_MESSAGE: &str = "they came after newer samples of their series were s
 const THROTTLED_MESSAGE: &str = "an endpoint answered 429, and their sender does not try again";
 const REFUSED_MESSAGE: &str = "an endpoint kept answering 5xx or 429 to these samples of a standby, \
                                while it took the promoted source's";
+const REFUTED_MESSAGE: &str = "sources whose targets have the same names were taken for replicas \
+                               until their counters disagreed: set --replica-labels to end such guesses";
 const SKIPPED_MESSAGE: &str =
     "an endpoint did not take held samples, and an operator has skipped them";
 
@@ -44,6 +46,7 @@ impl LedgerDriver {
         self.report_activity(at.unix_now);
         self.report_refused();
         self.record_silence_as_loss(at);
+        self.report_refuted_pair(at);
         self.report_losses(at.unix_now);
     }
 
@@ -141,6 +144,17 @@ impl LedgerDriver {
             if !timeline.has(&source.name_without_port, activity, now) {
                 Arc::make_mut(timeline).add(&source.name_without_port, activity, now);
             }
+        }
+    }
+
+    /// Lists the time in which two machines were taken for replicas, and only one was stored.
+    fn report_refuted_pair(&mut self, at: Moment) {
+        if let Some(since) =
+            self.labels.take_refuted().filter(|_| self.ledger.role() == LedgerRole::Leads)
+        {
+            let loss = Loss::new(LossCause::Dropped, REFUTED_MESSAGE.into(), at.unix_now);
+            let (group, from) = (Some(self.group.name.labels()), at.unix_at(since));
+            self.context.losses.add_uncounted(Loss { group, from, ..loss });
         }
     }
 
