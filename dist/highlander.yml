@@ -36,6 +36,10 @@ state: /var/lib/highlander/promoted
 hold_dir: /var/lib/highlander/hold
 # hold_dir_size: 2GiB
 
+# A returning source with a higher weight stays a standby for so long: after a restart, its rules lack the samples
+# that they look back on. The default is 0s.
+failback_delay: 5m
+
 # Silence after which a source without a connection is lost and another takes over.
 # health_expiry: 5s
 

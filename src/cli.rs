@@ -141,6 +141,11 @@ pub struct Cli {
     #[argh(option, arg_name = "duration")]
     pub gap_wait: Option<String>,
 
+    /// time for which a returning source with a higher weight stays a standby while
+    /// the promoted one is healthy (default 0s)
+    #[argh(option, arg_name = "duration")]
+    pub failback_delay: Option<String>,
+
     /// memory for ledgers and held requests, over all groups (default 512MiB)
     #[argh(option, arg_name = "size")]
     pub hold_memory: Option<String>,

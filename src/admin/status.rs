@@ -110,8 +110,10 @@ fn group_json(
     let mut known: Vec<&Arc<SourceState>> = sources.all.iter().collect();
     known.sort_by(|a, b| a.name.cmp(&b.name));
     let first = known.iter().copied().find(|it| view.is_promoted(it.id));
+    let delay = state.ledgers.context.settings.load().failback_delay;
     let sources = known.iter().map(|it| {
-        let why_not_promoted = why_not_promoted(it, first, &view, wanted == Some(it.id), now);
+        let why_not_promoted =
+            why_not_promoted(it, first, &view, wanted == Some(it.id), delay, now);
         source_json(it, &view, why_not_promoted, &ledger, now)
     });
     let page = state.cluster.as_ref().and_then(|cluster| {
@@ -250,6 +252,7 @@ fn why_not_promoted(
     first: Option<&Arc<SourceState>>,
     view: &GroupView,
     wanted: bool,
+    failback_delay: Millis,
     now: Millis,
 ) -> Option<String> {
     if view.role != NodeRole::Leader || view.is_promoted(source.id) {
@@ -275,6 +278,12 @@ fn why_not_promoted(
             let reason = match (source.lacks_series(), first.is_some_and(|it| it.lacks_series())) {
                 (true, false) if is_free && weight > promoted.weight => LACKS_SERIES,
                 (false, true) if is_free => HAS_MORE_SERIES,
+                _ if is_free
+                    && weight > promoted.weight
+                    && source.awaits_failback(failback_delay, now) =>
+                {
+                    AWAITS_FAILBACK
+                }
                 _ => weight_reason(weight, &promoted, view.pin),
             };
             reason.into()
@@ -282,6 +291,8 @@ fn why_not_promoted(
     })
 }
 
+const AWAITS_FAILBACK: &str =
+    "its weight is bigger: it takes the seat when it has been back for --failback-delay";
 /// The status text for a standby that outweighs the promoted source, but has too few series.
 const LACKS_SERIES: &str = "its weight is bigger, but it has less than --min-coverage of a replica's \
                             series: it takes the seat when it has more";
@@ -322,15 +333,16 @@ mod tests {
         one.on_heard(0, Millis(1000));
         let view =
             GroupView::EMPTY.step(Event::Heard(one.heard()), Millis(0)).expect("it was empty");
-        assert_eq!(why_not_promoted(&one, Some(&one), &view, false, Millis(1000)), None);
+        assert_eq!(why_not_promoted(&one, Some(&one), &view, false, Millis(0), Millis(1000)), None);
         assert!(
-            why_not_promoted(&one, None, &GroupView::EMPTY, false, Millis(1000))
+            why_not_promoted(&one, None, &GroupView::EMPTY, false, Millis(0), Millis(1000))
                 .is_some_and(|it| it.contains("next push"))
         );
         let why = |name: &str, weight, wanted, view: &GroupView| {
             let source = attach(name, weight).1;
             source.on_heard(0, Millis(1000));
-            why_not_promoted(&source, Some(&one), view, wanted, Millis(1500)).expect("a reason")
+            why_not_promoted(&source, Some(&one), view, wanted, Millis(0), Millis(1500))
+                .expect("a reason")
         };
         assert!(why("light", 5, false, &view).contains("smaller"));
         assert!(why("same", 10, false, &view).contains("the same"));
@@ -353,25 +365,27 @@ mod tests {
         set_lacking(&one, false);
         let mute = attach("mute", 50).1;
         assert_eq!(
-            why_not_promoted(&mute, Some(&one), &view, false, Millis(9)).as_deref(),
+            why_not_promoted(&mute, Some(&one), &view, false, Millis(0), Millis(9)).as_deref(),
             Some("it has pushed nothing yet")
         );
         let gone = attach("gone", 50).1;
         gone.on_heard(0, Millis(1000));
         gone.detach();
-        let reason = why_not_promoted(&gone, Some(&one), &view, false, Millis(901_500));
+        let reason = why_not_promoted(&gone, Some(&one), &view, false, Millis(0), Millis(901_500));
         assert_eq!(reason.as_deref(), Some("it has no connection and has been silent for 15m0s"));
         // The reason changes as soon as the source could lose its promotion here, not only when
         // another node would take it for lost.
         gone.set_lost_after(Some(Millis(5000)));
-        let reason =
-            |now| why_not_promoted(&gone, Some(&one), &view, false, Millis(now)).expect("a reason");
+        let reason = |now| {
+            why_not_promoted(&gone, Some(&one), &view, false, Millis(0), Millis(now))
+                .expect("a reason")
+        };
         assert_eq!(reason(6500), "it has no connection and has been silent for 5s");
         assert!(reason(5500).contains("bigger"));
         let hangs = attach("hangs", 50).1;
         hangs.on_heard(0, Millis(1000));
         hangs.set_lost_after(Some(Millis(30_000)));
-        let reason = why_not_promoted(&hangs, Some(&one), &view, false, Millis(32_000));
+        let reason = why_not_promoted(&hangs, Some(&one), &view, false, Millis(0), Millis(32_000));
         assert_eq!(reason.as_deref(), Some("it has been silent for 31s"));
         assert_eq!(group.sources().all.len(), 8);
     }

@@ -156,6 +156,12 @@ impl Faults {
         }
     }
 
+    /// Like [`Faults::duration`], for a delay that may be 0, and is so by default.
+    pub fn duration_or_zero(&mut self, flag: &str, text: &Option<String>) -> Millis {
+        let is_zero = |text: &str| text == "0" || matches!(parse_duration(text), Ok(Millis(0)));
+        if text.as_deref().is_some_and(is_zero) { Millis(0) } else { self.duration(flag, text, 0) }
+    }
+
     /// Parses a positive integer.
     pub fn number(&mut self, flag: &str, text: &Option<String>) -> Option<usize> {
         let text = text.as_deref()?;

@@ -56,6 +56,7 @@ pub const KEYS: &[(&str, KeyTarget)] = &[
     ("merge", Text(|cli| &mut cli.merge)),
     ("hold_window", Text(|cli| &mut cli.hold_window)),
     ("gap_wait", Text(|cli| &mut cli.gap_wait)),
+    ("failback_delay", Text(|cli| &mut cli.failback_delay)),
     ("hold_memory", Text(|cli| &mut cli.hold_memory)),
     ("hold_dir", Path(|cli| &mut cli.hold_dir)),
     ("hold_dir_size", Text(|cli| &mut cli.hold_dir_size)),

@@ -207,6 +207,15 @@ pub enum RouteDecision {
     Relay(SocketAddr),
 }
 
+impl RouteDecision {
+    pub fn of_standby(payload: Payload) -> RouteDecision {
+        match payload {
+            Payload::RemoteWrite => RouteDecision::Hold,
+            Payload::Other => RouteDecision::AnswerOnly,
+        }
+    }
+}
+
 impl GroupView {
     pub const EMPTY: GroupView = GroupView {
         epoch: Epoch(0),
@@ -222,10 +231,7 @@ impl GroupView {
 
     /// Decides the route of a request. Has no side effects.
     pub fn judge(&self, source: SourceId, weight: Weight, payload: Payload) -> RouteDecision {
-        let standby = match payload {
-            Payload::RemoteWrite => RouteDecision::Hold,
-            Payload::Other => RouteDecision::AnswerOnly,
-        };
+        let standby = RouteDecision::of_standby(payload);
         match (self.role, payload) {
             (NodeRole::Leader, _) => {}
             (NodeRole::Relay(to), _) => return RouteDecision::Relay(to),

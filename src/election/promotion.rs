@@ -24,6 +24,8 @@ pub struct Candidate {
     pub may_lack_series: bool,
     /// The source is known to belong to this seat.
     pub is_placed: bool,
+    /// The source has been back for less than `--failback-delay`.
+    pub awaits_failback: bool,
 }
 
 impl Candidate {
@@ -111,7 +113,8 @@ impl GroupSnapshot<'_> {
             return None;
         }
         let is_complete = !by.lacks_series && !by.may_lack_series;
-        let has_higher_weight = by.heard.weight > promoted.heard.weight;
+        let has_higher_weight = by.heard.weight > promoted.heard.weight
+            && (!by.awaits_failback || promoted.lacks_series);
         match self.view.pin {
             PinState::Unpinned if promoted.lacks_series && is_complete => Some(Cause::Coverage),
             PinState::Unpinned if has_higher_weight && (is_complete || promoted.lacks_series) => {

@@ -17,6 +17,7 @@ fn source(id: u64, weight: u64, silence: u64) -> Candidate {
         lacks_series: false,
         may_lack_series: false,
         is_placed: true,
+        awaits_failback: false,
     }
 }
 

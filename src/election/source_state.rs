@@ -89,6 +89,8 @@ pub struct SourceState {
     inherited: ArcSwapOption<InheritedSource>,
     /// Time of the source's last request, as of when the ticker last found it lost.
     lost_at: AtomicU64,
+    /// Since when the ticker has found the source live without a break; 0 while it has not.
+    live_since: AtomicU64,
     /// The source's shortest scrape interval; 0: not known.
     interval: AtomicU64,
     /// The seat that the source belongs to has been determined.
@@ -195,6 +197,7 @@ impl SourceState {
             expected_within: AtomicU64::new(0),
             inherited: ArcSwapOption::empty(),
             lost_at: AtomicU64::new(0),
+            live_since: AtomicU64::new(0),
             interval: AtomicU64::new(0),
             is_placed: AtomicBool::new(false),
             seat: AtomicU64::new(0),
@@ -406,6 +409,21 @@ impl SourceState {
         // Relaxed: it guards no other data.
         let after = self.lost_after.load(Ordering::Relaxed);
         (after != NEVER).then_some(Millis(after))
+    }
+
+    /// Records the ticker's finding. A loss starts the failback delay again.
+    pub fn on_checked(&self, is_live: bool, now: Millis) {
+        // Relaxed: it has one writer, and guards no other data. Read first: the cache line is shared.
+        if is_live != (self.live_since.load(Ordering::Relaxed) > 0) {
+            self.live_since.store(if is_live { now.0 } else { 0 }, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether the source has been back for less than `delay`.
+    pub fn awaits_failback(&self, delay: Millis, now: Millis) -> bool {
+        // Relaxed: see `on_checked`.
+        let since = Some(Millis(self.live_since.load(Ordering::Relaxed))).filter(|it| it.0 > 0);
+        now.since(since.unwrap_or(now)) < delay
     }
 
     /// Returns whether the source has been silent for longer than its timeout.

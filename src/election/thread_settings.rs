@@ -34,6 +34,8 @@ pub struct ThreadSettings {
     pub hold_window: Millis,
     /// The longest that the promoted source waits for a gap of its own to be filled, `--gap-wait`.
     pub gap_wait: Millis,
+    /// How long a source must have been back before its higher weight promotes it, `--failback-delay`.
+    pub failback_delay: Millis,
     /// Whether `--replica-labels` is set.
     pub has_replica_labels: bool,
     /// The largest message that a body may decode to, `--max-decoded`.
@@ -56,6 +58,7 @@ impl Default for ThreadSettings {
             takes_late_samples: false,
             hold_window: HOLD_WINDOW,
             gap_wait: GAP_WAIT,
+            failback_delay: Millis(0),
             has_replica_labels: false,
             decoded_bytes_max: DECODED_BYTES_MAX,
             connections_max: CONNECTIONS_MAX,

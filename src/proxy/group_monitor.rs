@@ -14,6 +14,7 @@ use crate::election::promotion::{Candidate, GroupSnapshot, WantedSource};
 use crate::election::seat_history::{Promotion, SeatHistory};
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
+use crate::election::thread_settings::ThreadSettings;
 use crate::proxy::discard_watch::DiscardWatch;
 use crate::proxy::silence_watch::SilenceWatch;
 
@@ -81,7 +82,7 @@ impl GroupMonitor {
     }
 
     /// Updates each source's history, and rebuilds the list of candidates.
-    pub fn update(&mut self, group: &GroupState, now: Millis) {
+    pub fn update(&mut self, group: &GroupState, settings: &ThreadSettings, now: Millis) {
         self.is_lead_certain = group.is_lead_certain(now);
 
         let has_had =
@@ -114,7 +115,7 @@ impl GroupMonitor {
                 clock.on_reading(ahead_ms, now);
                 source.on_clock_estimate(clock.offset_ms(), basis);
             }
-            self.candidates.push(Candidate {
+            let candidate = Candidate {
                 heard: source.heard(),
                 presence,
                 pauses: *pauses,
@@ -122,7 +123,10 @@ impl GroupMonitor {
                 lacks_series: source.lacks_series(),
                 may_lack_series: source.may_lack_series(),
                 is_placed: source.is_placed(),
-            });
+                awaits_failback: source.awaits_failback(settings.failback_delay, now),
+            };
+            source.on_checked(candidate.is_live(now, &settings.expiry), now);
+            self.candidates.push(candidate);
         }
         if self.histories.len() > self.candidates.len() {
             let known: BTreeSet<SourceId> =

@@ -749,6 +749,12 @@ impl SourceResolver {
         {
             return Err(Refusal::PromotionReserved);
         }
+        let delay = self.core.ledgers.context.settings.load().failback_delay;
+        if group.view().promoted.is_some_and(|it| it.source != source.id)
+            && source.awaits_failback(delay, self.core.now())
+        {
+            return Ok(RouteDecision::of_standby(payload));
+        }
         let address = self.claimed.as_ref().map_or(self.peer, |claimed| claimed.address);
         let heard = HeardSource { source: source.id, weight: *weight, address, payload };
         self.core.publish(group, Event::Heard(heard));

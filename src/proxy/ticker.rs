@@ -134,7 +134,7 @@ impl Ticker {
         for group in groups.values() {
             let monitor = monitors.entry(group.id).or_default();
             monitor.import_moved(group, &mut moved);
-            monitor.update(group, now);
+            monitor.update(group, &self.settings, now);
             if is_tick {
                 monitor.publish_silence_limits(group, &self.settings.expiry);
                 self.log_clocks(group, monitor);

@@ -13,6 +13,7 @@ max_body: 32MiB
 merge: source
 hold_window: 2m
 gap_wait: 10m
+failback_delay: 5m
 hold_memory: 512MiB
 hold_dir: hold
 hold_dir_size: 2GiB
