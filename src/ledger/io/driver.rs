@@ -556,6 +556,11 @@ impl LedgerDriver {
             Admission::Ahead => return IntakeOutcome::Ahead,
             Admission::Full => return IntakeOutcome::Full,
         };
+        self.placement.on_request(
+            (source.id, &reading.samples),
+            (&self.ranking, &self.ledger),
+            at.now,
+        );
         self.name_targets(request);
         self.name_own_counter(source.id, request, at.now);
         self.watch_labels(source.id, &reading, at.now);

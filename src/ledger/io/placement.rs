@@ -8,7 +8,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::limits::{REPLICA_OVERLAP_PERCENT_MIN, SEAT_MERGE_OVERLAP_PERCENT};
+use crate::base::limits::{
+    REPLICA_OVERLAP_PERCENT_MIN, SEAT_MERGE_OVERLAP_PERCENT, SENDER_BATCH_WAIT_MAX,
+};
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{Event, NodeRole};
@@ -25,7 +27,10 @@ use crate::ledger::state::label_watch::LabelWatch;
 use crate::ledger::state::overlap::OverlapCount;
 use crate::runtime::log::Log;
 use crate::wire::remote_write::labels::LabelSet;
+use crate::wire::remote_write::samples::Sample;
 
+/// A replica sends an `up` or a common series within two batches, if it has any.
+const RULER_KNOWN_AFTER: Millis = Millis(2 * SENDER_BATCH_WAIT_MAX.0);
 /// The percentage of a standby's series that the promoted source may lack without a warning.
 const MISSING_PERCENT_MAX: usize = 20;
 /// The overlap counts in a row in which it must lack them. One failed scrape shows in two.
@@ -49,12 +54,50 @@ pub struct Placement {
     missing_streaks: BTreeMap<SourceId, u32>,
     /// For each source, an example of a per-replica counter, and when one was last seen.
     pub replica_local_counters: BTreeMap<SourceId, (String, Millis)>,
+    /// The new sources that scrape, in the seat of a promoted source that does not, each with its
+    /// arrival. `None`: the two have a series in common.
+    behind_ruler: BTreeMap<SourceId, Option<Millis>>,
     pub shared_names: BTreeMap<SourceId, SharedName>,
     /// The sources for which a warning was logged, and when they last had one.
     warning_last_seen: BTreeMap<SourceId, Millis>,
 }
 
 impl Placement {
+    /// Notes a new source that scrapes, while the promoted one scrapes nothing.
+    pub fn on_request(
+        &mut self,
+        (id, samples): (SourceId, &[Sample]),
+        (ranking, ledger): (&Ranking, &GroupLedger),
+        now: Millis,
+    ) {
+        let Some(ruler) = ruler_before(id, ranking, ledger) else { return };
+        let since = self.behind_ruler.entry(id).or_insert(Some(now));
+        since.take_if(|_| samples.iter().any(|it| ledger.sends(ruler, it.series)));
+    }
+
+    /// Moves such sources into a seat of scrapers. An overlap count takes two rounds, and a ruler
+    /// pushes too seldom to show sooner that it lacks their series. They stay together, as they may be
+    /// replicas of each other, until their counts place them.
+    pub fn part_from_ruler(
+        &mut self,
+        (group, ranking, ledger): (&Arc<GroupState>, &Ranking, &GroupLedger),
+        context: &LedgerContext,
+        now: Millis,
+    ) -> Option<()> {
+        self.behind_ruler.retain(|id, _| ruler_before(*id, ranking, ledger).is_some());
+        let first = self.behind_ruler.values().flatten().min()?;
+        // While the endpoints fail, a replica only repeats its first request.
+        (now.since(*first) >= RULER_KNOWN_AFTER && !ledger.is_failing()).then_some(())?;
+        let scrapes = |seat: &Arc<GroupState>| {
+            seat.view().promoted.is_some_and(|it| ledger.scrapes(it.source))
+        };
+        let seat = context.groups.seats_of(group).into_iter().find(scrapes);
+        let seat = seat.or_else(|| context.groups.open_seat(group, NodeRole::Leader).ok())?;
+        let is_apart = |id| self.behind_ruler.get(&id).is_some_and(Option::is_some);
+        let mut moved = ranking.sources.iter().filter(|(_, it)| is_apart(it.id));
+        moved.try_for_each(|(own, source)| move_source(source, [own, &seat], context))
+    }
+
     /// Records a source's overlap count, and moves the source to the right seat if this node leads.
     pub fn on_overlap_count(
         &mut self,
@@ -132,8 +175,9 @@ impl Placement {
         own: &Arc<GroupState>,
         source: &Arc<SourceState>,
         group: &Arc<GroupState>,
-        LedgerContext { groups, log, .. }: &LedgerContext,
+        context: &LedgerContext,
     ) -> Option<()> {
+        let groups = &context.groups;
         let is_promoted = own.view().is_promoted(source.id);
         let alike = groups.seats_of(group).into_iter().filter_map(|seat| {
             let promoted = seat.view().promoted.filter(|it| it.source != source.id)?;
@@ -151,16 +195,7 @@ impl Placement {
             None => groups.open_seat(group, NodeRole::Leader).ok()?,
         };
         if seat.id != own.id {
-            groups.move_source(source, own, &seat).then_some(())?;
-            let [from, to] = [own, &seat].map(|it| String::from_utf8_lossy(&it.name.group));
-            log.info(&format!(
-                "source '{}' sends other series than the promoted one of group '{}': it has a seat in group '{}'",
-                source.name_without_port.escape_debug(),
-                from.escape_debug(),
-                to.escape_debug()
-            ));
-            publish(groups, log, own, Event::Left(source.id), Millis(0));
-            publish(groups, log, &seat, Event::Heard(source.heard()), Millis(0));
+            move_source(source, [own, &seat], context)?;
         }
         Some(())
     }
@@ -242,4 +277,31 @@ impl Placement {
         let is_one_sided = self.percent(promoted, standby)? >= 100 - MISSING_PERCENT_MAX;
         (missing > MISSING_PERCENT_MAX && is_one_sided).then_some(missing)
     }
+}
+
+/// Returns the promoted source of a new scraper's seat, if that has pushed and scrapes nothing.
+fn ruler_before(id: SourceId, ranking: &Ranking, ledger: &GroupLedger) -> Option<SourceId> {
+    let (seat, _) = ranking.find(id).filter(|(_, it)| !it.is_placed() && ranking.is_live(id))?;
+    let (_, promoted) = ranking.find(seat.view().promoted?.source)?;
+    let is_ruler = promoted.newest_sample().is_some() && !ledger.scrapes(promoted.id);
+    (is_ruler && ledger.scrapes(id)).then_some(promoted.id)
+}
+
+/// Returns `None` if the new seat has just been forgotten.
+fn move_source(
+    source: &Arc<SourceState>,
+    [own, seat]: [&Arc<GroupState>; 2],
+    LedgerContext { groups, log, .. }: &LedgerContext,
+) -> Option<()> {
+    groups.move_source(source, own, seat).then_some(())?;
+    let [from, to] = [own, seat].map(|it| String::from_utf8_lossy(&it.name.group));
+    log.info(&format!(
+        "source '{}' sends other series than the promoted one of group '{}': it has a seat in group '{}'",
+        source.name_without_port.escape_debug(),
+        from.escape_debug(),
+        to.escape_debug()
+    ));
+    publish(groups, log, own, Event::Left(source.id), Millis(0));
+    publish(groups, log, seat, Event::Heard(source.heard()), Millis(0));
+    Some(())
 }

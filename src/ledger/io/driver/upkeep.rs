@@ -38,6 +38,10 @@ impl LedgerDriver {
             self.placement.on_overlap_count(source, overlap, known, &self.context);
             self.follow_election(None, at);
         }
+        let known = (&self.group, &self.ranking, &self.ledger);
+        if self.placement.part_from_ruler(known, &self.context, at.now).is_some() {
+            self.follow_election(None, at);
+        }
         self.jobs.on_tick();
         if at.now >= self.next_second {
             self.next_second = at.now.after(Millis(1_000));
