@@ -95,7 +95,7 @@ impl Badge {
             Rejected | Denied | Throttled | TurnedAway | Invalid | Refused => {
                 Some(Badge(Severity::Missing, "samples are refused"))
             }
-            Late | Dropped => Some(Badge(Severity::Missing, "samples are missing")),
+            Late | Dropped | Undelivered => Some(Badge(Severity::Missing, "samples are missing")),
             Silence => None,
         }
     }

@@ -25,6 +25,7 @@ pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
     let fate = match loss.cause {
         _ if !loss.is_ongoing(now) => return None,
         LossCause::Silence => return None,
+        LossCause::Undelivered => format!("{verb} delivered by no replica"),
         LossCause::Late => "came too late to be stored".to_owned(),
         LossCause::TurnedAway => format!("{verb} turned away: {}", loss.message),
         LossCause::Refused => {

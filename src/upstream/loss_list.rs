@@ -48,16 +48,29 @@ pub enum LossCause {
     /// An endpoint kept responding to a standby's samples with 5xx or 429, while it accepted the
     /// promoted source's.
     Refused,
-    /// A queue was full or damaged, or an operator has skipped queued or held samples.
+    /// Highlander has dropped acknowledged data, as from a full queue or for an operator.
     Dropped,
     /// No source of the group pushed. Sources that kept scraping send those samples later.
     Silence,
+    /// The sources have delivered scrapes before and after this time, and none within it.
+    Undelivered,
 }
 
 impl LossCause {
-    pub const ALL: [LossCause; 9] = {
+    pub const ALL: [LossCause; 10] = {
         use LossCause::*;
-        [Rejected, Denied, Throttled, TurnedAway, Invalid, Late, Refused, Dropped, Silence]
+        [
+            Rejected,
+            Denied,
+            Throttled,
+            TurnedAway,
+            Invalid,
+            Late,
+            Refused,
+            Dropped,
+            Silence,
+            Undelivered,
+        ]
     };
 
     /// Returns the cause if a sender drops its request on an endpoint's response.
@@ -82,6 +95,7 @@ impl LossCause {
             LossCause::Refused => "refused",
             LossCause::Dropped => "dropped",
             LossCause::Silence => "silence",
+            LossCause::Undelivered => "undelivered",
         }
     }
 
@@ -91,6 +105,7 @@ impl LossCause {
         match self {
             LossCause::Refused => LossCause::Rejected,
             LossCause::TurnedAway => LossCause::Denied,
+            LossCause::Undelivered => LossCause::Dropped,
             known => known,
         }
     }

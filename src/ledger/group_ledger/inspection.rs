@@ -75,6 +75,17 @@ impl GroupLedger {
         self.targets.set_name(target, name);
     }
 
+    /// Returns the time that the scrapes of a source and of all its live replicas have passed.
+    pub fn passed_by_seat_of(&self, source: SourceId) -> Option<i64> {
+        let own = self.sources.slot_of(source)?;
+        self.sources[own]
+            .replicas
+            .iter()
+            .chain([&own])
+            .map(|it| self.sources[*it].scrapes_watermark())
+            .min()?
+    }
+
     /// Returns the samples given up since the last call. Call this before releasing requests.
     pub fn take_missed(&mut self) -> ListedMisses {
         std::mem::take(&mut self.missed)

@@ -9,6 +9,7 @@ mod follower_tests;
 pub mod inherited;
 mod reports;
 pub mod transfer;
+mod undelivered;
 mod upkeep;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -43,6 +44,7 @@ use crate::ledger::reports::missed::Missed;
 use crate::ledger::reports::refused::RefusedSamples;
 use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
 use crate::ledger::reports::timeline::Timeline;
+use crate::ledger::reports::undelivered::Undelivered;
 use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::ledger::state::clocks::Clocks;
 use crate::ledger::state::counts::{GroupCounts, SampleCounts};
@@ -292,6 +294,7 @@ struct Reports {
     losses: [Option<NotedLoss>; 4],
     /// The samples that were taken for stored since the last report.
     assumed: Missed,
+    undelivered: BTreeMap<GroupId, Undelivered>,
     /// Limits the log lines about refused samples, which may recur with every scrape.
     refused_log_limit: LogRateLimit,
     /// Whether all sources are silent, as last reported to the loss list. `None` before that.
@@ -540,6 +543,7 @@ impl LedgerDriver {
         };
         self.placement.shared_names.entry(source.id).or_default().on_request(&reading.samples);
         self.correct_clock(source, &mut reading.samples);
+        self.note_scrapes(source, &reading.samples, at.unix_now);
         let admission = match pusher {
             SenderKind::OtherProcess => {
                 self.ledger.on_acknowledged(source.id, &reading.samples, at.now)

@@ -5,3 +5,4 @@ pub mod refused;
 pub mod shared_name;
 pub mod survey;
 pub mod timeline;
+pub mod undelivered;

@@ -47,6 +47,7 @@ impl LedgerDriver {
         self.report_refused();
         self.record_silence_as_loss(at);
         self.report_refuted_pair(at);
+        self.report_undelivered(at.unix_now);
         self.report_losses(at.unix_now);
     }
 

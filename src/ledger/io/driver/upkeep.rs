@@ -162,6 +162,7 @@ impl LedgerDriver {
             Some(tracked_since) => self.ledger.set_tracked_since(tracked_since),
             None => self.ledger.begin_without_record(),
         }
+        self.resume_scrapes(at.unix_now);
         (self.parses_bodies_since, self.single_source_since) = (Some(at.now), None);
     }
 

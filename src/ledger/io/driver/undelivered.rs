@@ -1,0 +1,78 @@
+//! Lists the spans that [no replica has delivered](crate::ledger::reports::undelivered) as losses.
+
+use crate::base::limits::{SENDER_BACKLOG_MAX, SENDER_BATCH_WAIT_MAX};
+use crate::base::out_of_order::OutOfOrder;
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::group_state::GroupState;
+use crate::election::source_state::SourceState;
+use crate::ledger::io::driver::LedgerDriver;
+use crate::upstream::loss_list::{Loss, LossCause};
+use crate::wire::remote_write::samples::{Kind, Role, Sample};
+
+const MESSAGE: &str = "no replica has delivered a scrape of this time";
+
+impl LedgerDriver {
+    /// Continues from the progress of the previous process or leader. After hours, the senders may
+    /// have written elsewhere.
+    pub(super) fn resume_scrapes(&mut self, now: UnixMillis) {
+        let newest = self
+            .group
+            .progress()
+            .map(|it| it.newest)
+            .filter(|it| it.after(SENDER_BACKLOG_MAX) > now);
+        self.reports.undelivered.retain(|seat, _| *seat == self.group.id);
+        self.reports.undelivered.entry(self.group.id).or_default().resume(newest.map(|it| it.0));
+    }
+
+    /// Records the scrapes of a request, whatever becomes of it: other losses have their own causes.
+    pub(super) fn note_scrapes(
+        &mut self,
+        source: &SourceState,
+        samples: &[Sample],
+        now: UnixMillis,
+    ) {
+        let Some((own, _)) = self.ranking.find(source.id) else { return };
+        self.reports.undelivered.entry(own.id).or_default();
+        let distance_max = distance_max(source.interval().unwrap_or_default());
+        let possible = 0..=now.after(SENDER_BATCH_WAIT_MAX).0;
+        // A source that has just returned may belong to any seat.
+        let seats = self
+            .reports
+            .undelivered
+            .iter_mut()
+            .filter(|(id, _)| **id == own.id || !source.is_placed());
+        for (_, seat) in seats {
+            for up in
+                samples.iter().filter(|it| it.role == Role::Up && possible.contains(&it.time.0))
+            {
+                seat.on_scrape((up.time.0, up.kind == Kind::StaleMarker), distance_max);
+            }
+        }
+    }
+
+    pub(super) fn report_undelivered(&mut self, now: UnixMillis) {
+        let seats = self.context.groups.seats_of(&self.group);
+        self.reports.undelivered.retain(|id, _| seats.iter().any(|seat| seat.id == *id));
+        for seat in seats {
+            for [from, to] in self.poll_undelivered(&seat, now).unwrap_or_default() {
+                let loss = Loss::new(LossCause::Undelivered, MESSAGE.into(), now).between(from, to);
+                self.context.losses.add_uncounted(Loss { group: Some(seat.name.labels()), ..loss });
+            }
+        }
+    }
+
+    fn poll_undelivered(&mut self, seat: &GroupState, now: UnixMillis) -> Option<Vec<[i64; 2]>> {
+        let (_, promoted) = self.ranking.find(seat.view().promoted?.source)?;
+        let interval = promoted.interval().filter(|_| self.ledger.scrapes(promoted.id))?;
+        let mut passed = self.ledger.passed_by_seat_of(promoted.id)?;
+        let settings = self.ledger.settings;
+        if settings.out_of_order == OutOfOrder::Allowed && self.ledger.expects_source_backlog() {
+            passed = passed.min(now.before(settings.gap_wait).0);
+        }
+        Some(self.reports.undelivered.get_mut(&seat.id)?.poll(passed, distance_max(interval)))
+    }
+}
+
+fn distance_max(interval: Millis) -> i64 {
+    interval.times(2).after(SENDER_BATCH_WAIT_MAX).0 as i64
+}

@@ -1,0 +1,77 @@
+//! Finds the spans for which no replica of a seat has delivered any scrape.
+//!
+//! A gap in one series has many harmless causes. So this watches the timestamps of all `up` samples
+//! together. A *span* is a distance of over two rounds between them, as when both replicas restart in
+//! an outage. It is reported once scrapes have come at the old interval again: the interval may have
+//! been raised instead.
+
+/// The most spans that are open at once. Further ones displace the oldest.
+const SPANS_MAX: usize = 64;
+
+/// The times of one seat's scrapes.
+#[derive(Debug, Default)]
+pub struct Undelivered {
+    /// The newest scrape, and whether it has ended its target.
+    newest: Option<(i64, bool)>,
+    /// The scrapes on both sides of each open span, oldest first.
+    spans: Vec<[i64; 2]>,
+}
+
+impl Undelivered {
+    /// Takes all up to this time, and up to the newest known scrape, as delivered to another process.
+    pub fn resume(&mut self, time: Option<i64>) {
+        self.newest = self.newest.max(time.map(|it| (it, false)));
+        self.spans.clear();
+    }
+
+    /// Records an `up`. `distance_max` is the longest distance that is no span.
+    pub fn on_scrape(&mut self, (time, is_marker): (i64, bool), distance_max: i64) {
+        let is_span = |[from, to]: &[i64; 2]| to - from > distance_max;
+        if let Some((newest, false)) = self.newest.filter(|it| is_span(&[it.0, time])) {
+            self.spans.push([newest, time]);
+        } else if let Some(at) = self.spans.iter().position(|it| it[0] < time && time < it[1]) {
+            let [from, to] = self.spans[at];
+            let parts = [[from, time]].into_iter().chain((!is_marker).then_some([time, to]));
+            self.spans.splice(at..=at, parts.filter(is_span));
+        }
+        self.spans.drain(..self.spans.len().saturating_sub(SPANS_MAX));
+        self.newest = self.newest.max(Some((time, is_marker)));
+    }
+
+    /// Returns the open spans, once all live sources have `passed` them by some rounds.
+    pub fn poll(&mut self, passed: i64, distance_max: i64) -> Vec<[i64; 2]> {
+        self.spans.retain(|[from, to]| to - from > distance_max);
+        let passed = self.newest.map_or(passed, |it| it.0.min(passed));
+        let is_due = self.spans.last().is_some_and(|[_, to]| passed >= to + 2 * distance_max);
+        if is_due { std::mem::take(&mut self.spans) } else { Vec::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(times: impl Iterator<Item = i64>) -> Undelivered {
+        let mut seat = Undelivered::default();
+        times.for_each(|time| seat.on_scrape((time, false), 7));
+        seat
+    }
+
+    #[test]
+    fn only_the_part_that_no_backlog_closes_is_reported_and_only_once() {
+        let mut seat = after((0..10).chain(60..90).chain(5..30));
+        assert!(seat.poll(29, 7).is_empty(), "a backlog is on its way");
+        assert_eq!(seat.poll(89, 7), [[29, 60]]);
+        assert!(seat.poll(89, 7).is_empty());
+    }
+
+    #[test]
+    fn a_longer_interval_and_a_time_without_targets_are_no_spans() {
+        let mut slower = after((0..10).chain((30..9000).step_by(30)));
+        assert!(slower.poll(9000, 7).is_empty() && slower.spans.len() <= SPANS_MAX);
+        assert!(slower.poll(9000, 65).is_empty() && slower.spans.is_empty());
+        let mut idle = after(0..10);
+        [10].into_iter().chain(60..90).for_each(|time| idle.on_scrape((time, time == 10), 7));
+        assert!(idle.poll(89, 7).is_empty());
+    }
+}
