@@ -349,7 +349,7 @@ impl Recipient<'_> {
             // Boxed to keep the future of the common case small.
             (conn, answer) = Box::pin(redirect::follow(self, &outgoing, (conn, answer))).await?;
         }
-        if answer.status >= 400 || answer.status == exchange::ACCEPTED {
+        if answer.status >= 400 || exchange::is_doubtful_success(&conn, &answer) {
             Box::pin(await_error_message(self.context, self.slot, &mut conn, &answer)).await;
         }
         if write_status(&conn, &answer) != WriteStatus::Taken {

@@ -28,7 +28,7 @@ use crate::upstream::dials::{Dialled, Dials};
 use crate::upstream::endpoint::{Endpoint, Recipient, SendContext};
 use crate::upstream::net_error::{NetError, Operation, Reason};
 use crate::wire::http::answer::{
-    self, AnswerFraming, AnswerHead, ParsedAnswer, RequestMethod, WriteStatus,
+    self, AnswerFraming, AnswerHead, ParsedAnswer, RequestMethod, WriteStatus, is_html,
 };
 use crate::wire::http::body::Chunks;
 use crate::wire::http::forward_proxy::WayOut;
@@ -669,6 +669,9 @@ async fn read_body(
 
 /// Returns the status and the beginning of the body in one line, as in "answers 400: out of order".
 pub fn error_message(conn: &UpstreamConn, answer: &AnswerHead) -> String {
+    if is_web_page(conn, answer) {
+        return "answers 200 with a page in HTML, as a sign-in page does, and no storage: check its URL and credentials".into();
+    }
     let remedy = if is_dropped_by_ha_tracker(conn, answer) { HA_TRACKER_REMEDY } else { "" };
     format!("answers {}: {}{remedy}", answer.status, answer_text(conn, answer))
 }
@@ -683,7 +686,7 @@ const HA_TRACKER_REMEDY: &str = " (the storage elects a replica itself, and has 
 /// Classifies a response to remote write. Call [`await_error_message`] first.
 #[inline]
 pub fn write_status(conn: &UpstreamConn, answer: &AnswerHead) -> WriteStatus {
-    match is_dropped_by_ha_tracker(conn, answer) {
+    match is_dropped_by_ha_tracker(conn, answer) || is_web_page(conn, answer) {
         true => WriteStatus::Rejected,
         false => WriteStatus::of(answer.status),
     }
@@ -695,6 +698,23 @@ pub fn write_status(conn: &UpstreamConn, answer: &AnswerHead) -> WriteStatus {
 fn is_dropped_by_ha_tracker(conn: &UpstreamConn, answer: &AnswerHead) -> bool {
     // Match only a prefix, because earlier releases of Cortex misspell "match" as "mach".
     answer.status == ACCEPTED && answer_text(conn, answer).contains("replicas did not ma")
+}
+
+/// Returns whether a 2xx needs its body to show that nothing was stored.
+pub fn is_doubtful_success(conn: &UpstreamConn, answer: &AnswerHead) -> bool {
+    answer.status == ACCEPTED || announces_html(conn, answer)
+}
+
+fn announces_html(conn: &UpstreamConn, answer: &AnswerHead) -> bool {
+    answer.status == 200
+        && answer.framing != AnswerFraming::Length(0)
+        && is_html(conn.head_of(answer))
+}
+
+/// Some web frameworks call any response HTML, even "OK", so the body must begin with a tag too.
+fn is_web_page(conn: &UpstreamConn, answer: &AnswerHead) -> bool {
+    announces_html(conn, answer)
+        && answer_text(conn, answer).trim_start_matches('\u{feff}').starts_with('<')
 }
 
 /// Logs the start and the end of an endpoint's streak of error responses.

@@ -307,6 +307,12 @@ pub fn names_series_limit(message: &str) -> bool {
     has("series") && !has("rate") && !has("second")
 }
 
+/// Returns whether a response announces HTML.
+pub fn is_html(head: &[u8]) -> bool {
+    header_values(head, b"content-type")
+        .any(|it| it.get(..9).is_some_and(|it| it.eq_ignore_ascii_case(b"text/html")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
