@@ -62,7 +62,8 @@ fn write_until_stopped(path: PathBuf, list: &LossList, stopped: &Receiver<()>, l
     while runs {
         runs = stopped.recv_timeout(WRITE_EVERY) == Err(RecvTimeoutError::Timeout);
         let changes = list.changes();
-        match (changes != written).then(|| write(&path, &list.all())) {
+        let is_removed = !path.exists() && !list.all().is_empty();
+        match (changes != written || is_removed).then(|| write(&path, &list.all())) {
             None => {}
             Some(Ok(())) => (written, is_failing) = (changes, false),
             Some(Err(_)) if std::mem::replace(&mut is_failing, true) => {}

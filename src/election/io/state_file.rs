@@ -140,7 +140,7 @@ impl StateFile {
         for lost in groups.lost_groups() {
             promoted.extend(self.written.get(&lost.name).map(|it| (lost.name, it.clone())));
         }
-        let is_new = promoted != self.written;
+        let is_new = promoted != self.written || !promoted.is_empty() && !self.path.exists();
         if is_new {
             self.write(&promoted)?;
             self.written = promoted;

@@ -5,7 +5,7 @@
 //! one stuck group could keep every file from being deleted. When space runs low, the records that
 //! are still needed are copied to the newest file.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -19,6 +19,9 @@ use crate::journal::record::{END, Record, Records, SEGMENT_HEAD};
 use crate::queue::format::Salt;
 use crate::queue::io::disk::Disk;
 use crate::runtime::clock::Clock;
+
+/// The time between two checks that the files are still there.
+const CHECKED_EVERY: Millis = Millis(1_000);
 
 /// The journal's segment files in `--hold-dir`. Records are appended to the newest one.
 pub struct HoldDir<D: Disk> {
@@ -38,6 +41,7 @@ pub struct HoldDir<D: Disk> {
     record_prefixes: Vec<u8>,
     last_sequence: u64,
     next_number: u64,
+    checked_at: Millis,
 }
 
 /// Disk space accounting for the directory. The metrics read it too.
@@ -75,6 +79,8 @@ pub enum HoldDirFault {
     Full,
     /// Writes take long, or hang.
     Slow,
+    /// Somebody else has removed files.
+    Removed,
     Failed(String),
 }
 
@@ -83,7 +89,8 @@ impl fmt::Display for HoldDirFault {
         match self {
             HoldDirFault::Full => f.write_str("is full: raise --hold-dir-size"),
             HoldDirFault::Slow => f.write_str("is on a disk that can't keep up"),
-            HoldDirFault::Failed(error) => write!(f, "can't be written: {error}"),
+            HoldDirFault::Removed => f.write_str("has lost files to another program, and is written anew: a crash now would lose held samples"),
+HoldDirFault::Failed(error) => write!(f, "can't be written: {error}"),
         }
     }
 }
@@ -113,6 +120,7 @@ impl<D: Disk> HoldDir<D> {
             fault: None,
             record_prefixes: Vec::new(),
             last_sequence: 0,
+            checked_at: clock.now(),
         }
     }
 
@@ -162,6 +170,9 @@ impl<D: Disk> HoldDir<D> {
     /// Reclaims disk space, at most one segment per call because deleting may take milliseconds.
     pub fn on_tick_100ms(&mut self) -> Result<(), HoldDirFault> {
         self.use_disk(|dir| {
+            if dir.clock.now().since(dir.checked_at) >= CHECKED_EVERY {
+                dir.check_files()?;
+            }
             let Some(oldest) = dir.segments.front() else { return dir.remove_spare() };
             if dir.needed_bytes(oldest) == 0 {
                 return dir.retire_oldest();
@@ -177,6 +188,25 @@ impl<D: Disk> HoldDir<D> {
             }
             Ok(())
         })
+    }
+
+    /// Starts a new file if the open one is gone: writes to it would succeed, and no process find them.
+    fn check_files(&mut self) -> Result<(), HoldDirFault> {
+        self.checked_at = self.clock.now();
+        self.disk.restore()?;
+        let names = BTreeSet::from_iter(self.disk.list()?.into_iter().map(|(name, _)| name));
+        if self.spare_segment.is_some_and(|(number, _)| !names.contains(&spare_name(number))) {
+            self.remove_spare()?;
+        }
+        let is_gone = |it: &HoldSegment| !names.contains(&segment_name(it.number));
+        if !self.segments.iter().any(is_gone) {
+            return Ok(());
+        }
+        self.open.take_if(|_| self.segments.back().is_some_and(is_gone));
+        self.space
+            .release_bytes(self.segments.iter().filter(|it| is_gone(it)).map(|it| it.bytes).sum());
+        self.segments.retain(|it| !is_gone(it));
+        Err(HoldDirFault::Removed)
     }
 
     /// Runs `work`, unless the disk has just failed.
@@ -244,6 +274,7 @@ impl<D: Disk> HoldDir<D> {
     }
 
     fn begin_segment(&mut self, bytes_min: u64, taken_max: u64) -> Result<(), HoldDirFault> {
+        self.disk.restore()?;
         let bytes = bytes_min.max(self.space.segment_bytes);
         // Under load, files fill faster than the 100 ms tick deletes them.
         if self.spare_segment.is_none()

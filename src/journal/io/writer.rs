@@ -222,6 +222,9 @@ impl HoldDirWriter {
             }
             if self.clock.now() >= next_tick {
                 if let (Err(fault), _) = self.timed(|| dir.on_tick_100ms()) {
+                    if fault == HoldDirFault::Removed {
+                        self.acked_record_lost_at.store(self.clock.now().0, Ordering::Relaxed);
+                    }
                     self.fault.force_push(fault);
                 }
                 next_tick = self.clock.now().after(TICK_100MS);

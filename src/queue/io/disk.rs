@@ -6,10 +6,11 @@
 //! written is refused, and its source keeps it.
 
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -51,6 +52,11 @@ pub trait Disk {
     /// Renames a file, and replaces one that has the new name.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&mut self, name: &str) -> io::Result<()>;
+    /// Makes and locks the directory again if it, or its lock file, has been removed.
+    fn restore(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Removes a file that may already be gone: deleted by an operator, or by a network file system
     /// whose reply was lost.
     fn remove_if_there(&mut self, name: &str) -> io::Result<()> {
@@ -76,6 +82,7 @@ pub struct LockedDir(Arc<OpenDir>);
 /// The open file descriptors of a queue's directory and its lock file.
 #[derive(Debug)]
 struct OpenDir {
+    path: PathBuf,
     directory: File,
     /// Closing the file unlocks it, whatever ends the process.
     lock: File,
@@ -105,7 +112,12 @@ impl LockedDir {
             .open(path.join(LOCK))?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
         let directory = File::open(path)?;
-        Ok(LockedDir(Arc::new(OpenDir { directory, lock })))
+        Ok(LockedDir(Arc::new(OpenDir { path: path.into(), directory, lock })))
+    }
+
+    /// Returns whether somebody has removed the directory, or emptied it.
+    pub fn is_removed(&self) -> bool {
+        self.0.lock.metadata().is_ok_and(|it| it.nlink() == 0)
     }
 }
 
@@ -119,6 +131,14 @@ impl OpenDir {
 impl Disk for LockedDir {
     type File = File;
 
+    fn restore(&mut self) -> io::Result<()> {
+        if self.is_removed() {
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.0.path)?;
+            *self = LockedDir::open(&self.0.path)?;
+        }
+        Ok(())
+    }
+
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         let directory = &self.0.directory;
         let mut files = Vec::new();
@@ -126,7 +146,11 @@ impl Disk for LockedDir {
             let entry = entry?;
             // Files of a queue have names in UTF-8.
             let Ok(name) = entry.file_name().to_str() else { continue };
-            let about = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
+            let about = match statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+                // Another thread has just renamed the file.
+                Err(Errno::NOENT) => continue,
+                about => about?,
+            };
             if FileType::from_raw_mode(about.st_mode) == FileType::RegularFile {
                 files.push((name.to_owned(), about.st_size as u64));
             }
