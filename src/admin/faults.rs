@@ -220,6 +220,7 @@ impl AdminState {
         let further: Vec<Fault> = queued.filter(|it| !faults.contains(it)).collect();
         faults.extend(further);
         faults.extend(upstreams.endpoints.iter().flat_map(|it| self.endpoint_faults(it)));
+        faults.extend(upstreams.queues.iter().filter_map(removed_queue_fault));
         faults.extend(upstreams.queues.iter().filter_map(|queue| queue_lag_fault(queue, at)));
         let of_cores = |last_error: fn(&CoreHandle) -> &LastError| {
             self.cores.iter().find_map(|core| last_error(core).recent(self.clock.now()))
@@ -355,6 +356,14 @@ fn missing_address(endpoint: &Endpoint) -> Option<Fault> {
     let is_known = !endpoint.addresses.now().is_empty();
     let text = || format!("no address of endpoint '{}' is known", endpoint.name);
     (!is_known).then(|| FaultKind::NoAddress.fault(text()))
+}
+
+fn removed_queue_fault(EndpointQueue { endpoint, queue, .. }: &EndpointQueue) -> Option<Fault> {
+    queue.is_dir_removed().then(|| {
+        FaultKind::Endpoint.fault(format!(
+            "the files of the queue of endpoint '{endpoint}' were removed: restart when it is empty"
+        ))
+    })
 }
 
 fn queue_lag_fault(

@@ -12,9 +12,10 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam::channel::{Receiver, Sender, bounded};
 
@@ -62,6 +63,7 @@ pub struct QueueHandle {
     wake_sender: WakeCallback,
     /// Carries `highlander ctl skip` requests to the queue's sender.
     skips: Sender<SkipRequest>,
+    is_dir_removed: Arc<AtomicBool>,
 }
 
 /// An operator's request to drop records that the endpoint does not accept.
@@ -98,6 +100,12 @@ impl fmt::Debug for WakeCallback {
 }
 
 impl QueueHandle {
+    /// Returns whether somebody has removed or emptied the queue's directory.
+    pub fn is_dir_removed(&self) -> bool {
+        // Relaxed: the flag guards no other data.
+        self.is_dir_removed.load(Ordering::Relaxed)
+    }
+
     /// Stores a request at once if that needs only a write to the page cache and no earlier request
     /// is pending. Returns `None` if the caller must use [`QueueHandle::append`]. If a record is
     /// then ready to send, calls `sends`, and wakes the sender if that returns `false`.
@@ -237,7 +245,7 @@ impl RunningQueue {
     ) -> Result<RunningQueue, OpenError> {
         let dir = LockedDir::open(path)?;
         let queue = DiskQueue::open(dir.clone(), settings, salt)?;
-        let mut aside_files = AsideFiles::new(dir, settings.sync);
+        let mut aside_files = AsideFiles::new(dir.clone(), settings.sync);
         let found_aside = aside_files.list()?;
         let aside_thread = AsideThread::start(aside_files)?;
         let (inbox, progress) = (Arc::new(Inbox::new(QUEUE_INBOX_MAX)), queue.progress().clone());
@@ -255,9 +263,10 @@ impl RunningQueue {
             speed,
             wake_sender,
             skips: skip,
+            is_dir_removed: Arc::default(),
         };
         let own = QueueThread(queue.clone());
-        let thread = thread::Builder::new().name("queue".into()).spawn(move || own.run())?;
+        let thread = thread::Builder::new().name("queue".into()).spawn(move || own.run(&dir))?;
         Ok(RunningQueue { queue, outputs, settings, found_aside, aside_thread, skips, thread })
     }
 
@@ -273,9 +282,14 @@ impl RunningQueue {
 struct QueueThread(QueueHandle);
 
 impl QueueThread {
-    fn run(self) {
-        let mut has_more = true;
+    fn run(self, dir: &LockedDir) {
+        let (mut has_more, mut checked_at) = (true, Instant::now());
         loop {
+            if checked_at.elapsed() >= SLEEP_MAX {
+                checked_at = Instant::now();
+                // Relaxed: the flag guards no other data.
+                self.0.is_dir_removed.store(dir.is_removed(), Ordering::Relaxed);
+            }
             if !has_more {
                 self.0.inbox.wait(self.until_due());
             }
