@@ -28,6 +28,7 @@ use crate::upstream::loss_list::LossCause;
 use crate::wire::http::answer::{AnswerHead, WriteStatus};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::HeadForm;
+use crate::wire::http::user_agent::is_retried;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// The combined result of sending one request to all endpoints.
@@ -75,7 +76,7 @@ pub async fn send(
     // Use the current settings: the request may have waited for a long time.
     let config = core.config();
     let only = config.only_endpoint().filter(|(_, own)| request.form() == HeadForm::Own(*own));
-    let result = match only {
+    let mut result = match only {
         Some((id, _)) => {
             let (context, may_send) =
                 (core.send_context(&config), || group.may_send(|| core.now()));
@@ -86,10 +87,31 @@ pub async fn send(
         // Boxed to keep the future of the single-endpoint case small.
         None => Box::pin(send_to_each(core, &config, group, request, retry_owner)).await,
     };
+    if let (Answer::Denied, Ok(Some((_, answer)))) = (result.outcome, &result.answer)
+        && is_route_down(core, group, request, answer.status)
+    {
+        result.outcome = UNANSWERED;
+    }
     if let Some(due_answer) = due_answer {
         journaling::on_answered(core, due_answer, result.outcome);
     }
     result
+}
+
+/// Returns whether a 404 is an outage for this request: its sender would wait for the route to
+/// return, and no replica has another URL by which it could fill in.
+pub fn is_route_down(
+    core: &Core,
+    seat: &Arc<GroupState>,
+    request: &WriteRequest,
+    status: u16,
+) -> bool {
+    status == 404 && is_retried(request.head(), status) && {
+        let seats = core.groups.seats_of(&core.groups.first_seat(seat));
+        let sources = seats.iter().flat_map(|it| it.sources().all.clone());
+        let all = Vec::from_iter(sources.flat_map(|it| it.destinations.recent(core.now())));
+        all.iter().all(|it| all[0].differences(it).into_iter().next().is_none())
+    }
 }
 
 /// Sends a request to all direct endpoints and all queues concurrently, and combines the results.
@@ -272,23 +294,24 @@ impl EndpointResult {
         {
             return EndpointResult::rate_limited(delivery, to, request, pause);
         }
+        let is_retried = delivery.code().is_some_and(|it| is_retried(request.head(), it));
         let cause = match (delivery.status(), &delivery.result) {
             (None, Err(error)) => error.is_final().then_some(LossCause::Rejected),
             (Some(WriteStatus::Throttled), _) if retry_owner != RetryOwner::Source => {
                 to.on_throttling(request, delivery.message());
                 None
             }
-            (status, _) => status.and_then(LossCause::of),
+            (status, _) => status.and_then(LossCause::of).filter(|_| !is_retried),
         };
         if let Some(cause) = cause {
             to.on_lost(request, cause, delivery.message());
         }
         match (delivery.status(), &delivery.result) {
             (None, Err(error)) if error.is_final() => to.on_ended(request),
-            (Some(WriteStatus::Failed) | None, _) => {
+            (status, _) if is_retried || matches!(status, Some(WriteStatus::Failed) | None) => {
                 to.on_failed(request, WaitingPlace::Source, delivery.message(), retry_after);
             }
-            (Some(_), _) => to.on_ended(request),
+            _ => to.on_ended(request),
         }
 
         let Delivery { result, invalid_samples } = delivery;

@@ -15,7 +15,9 @@ use crate::ledger::group_ledger::{Answer, DenialTimeout, LimitKind};
 use crate::ledger::io::driver::{LedgerDriver, Outgoing};
 use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::{Core, LedgerTask, ReaderPlace};
-use crate::proxy::fan_out::{Boxed, EndpointResult, UNANSWERED, combine_answers, join_all};
+use crate::proxy::fan_out::{
+    Boxed, EndpointResult, UNANSWERED, combine_answers, is_route_down, join_all,
+};
 use crate::proxy::journaling::{self, record_sending};
 use crate::proxy::queueing::{Appender, Queueing};
 use crate::runtime::metrics::Counter;
@@ -170,7 +172,7 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     let direct = async |id| {
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
-        send_to_one(core, group.id, &request, denied_max, to).await
+        send_to_one(core, group, &request, denied_max, to).await
     };
     let queueing = Queueing::of(core, &config, group, &request);
     let mut all: Vec<Boxed<'_, _>> = Vec::new();
@@ -208,16 +210,19 @@ fn has_pushed_since_denial(core: &Core, group: GroupId, outgoing: &Outgoing) -> 
 /// removed because their series are invalid.
 async fn send_to_one(
     core: &Core,
-    group: GroupId,
+    seat: &Arc<GroupState>,
     request: &WriteRequest,
     denied_max: Millis,
     to: Recipient<'_>,
 ) -> (Answer, u64) {
+    let group = seat.id;
     let (key, source) = ((to.id, request.digest()), (to.id, request.source()));
     let unfinished = core.failed_replays.change(group, core.now(), |it| it.unfinished.remove(&key));
     let mut redelivery = unfinished.unwrap_or_else(|| Redelivery::of(request.clone()));
     let (tried, now) = (redelivery.try_once(to).await, core.now());
-    let is_denied = tried.as_ref().is_err_and(FailedAttempt::is_denied);
+    let is_outage = |code| is_route_down(core, seat, request, code);
+    let is_denied =
+        tried.as_ref().is_err_and(|it| it.is_denied() && !it.code.is_some_and(is_outage));
     let denied_for =
         core.failed_replays.change(group, now, |it| it.record_attempt(source, is_denied, now));
     let losses = match tried {
@@ -225,7 +230,7 @@ async fn send_to_one(
         Err(failed) if is_denied && denied_for >= denied_max => {
             redelivery.give_up(&failed.message, to)
         }
-        Err(FailedAttempt { message, retry_after, status }) => {
+        Err(FailedAttempt { message, retry_after, status, .. }) => {
             let is_throttled = status == Some(WriteStatus::Throttled);
             let quota = if is_throttled {
                 LimitKind::from_error_message(&message)

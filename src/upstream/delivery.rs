@@ -130,6 +130,11 @@ impl Delivery {
         Some(answer.map_or(WriteStatus::Taken, |(conn, answer)| write_status(conn, answer)))
     }
 
+    /// Returns the HTTP status of the endpoint's response, if there is one.
+    pub fn code(&self) -> Option<u16> {
+        Some(self.result.as_ref().ok()?.as_ref()?.1.status)
+    }
+
     /// Describes the result, as in "answers 503: no ingester" or "can't be reached".
     pub fn message(&self) -> String {
         match &self.result {

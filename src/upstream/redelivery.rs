@@ -62,6 +62,8 @@ impl fmt::Display for UndeliverableReason {
 pub struct FailedAttempt {
     /// The class of the endpoint's response, or `None` if there was no response.
     pub status: Option<WriteStatus>,
+    /// The HTTP status of that response.
+    pub code: Option<u16>,
     /// The error text, such as "answers 503: no ingester". See [`Delivery::message`].
     pub message: String,
     pub retry_after: Option<Millis>,
@@ -111,7 +113,8 @@ impl Redelivery {
                     _,
                 ) => {
                     let (message, retry_after) = (delivery.message(), delivery.retry_after(to));
-                    failed = Some(FailedAttempt { status, message, retry_after });
+                    failed =
+                        Some(FailedAttempt { status, code: delivery.code(), message, retry_after });
                     self.pieces.push(piece);
                 }
             }

@@ -11,7 +11,7 @@ use std::task::Poll;
 use crate::base::limits::SENDER_LAG_MAX;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupState;
-use crate::election::source_state::SourceState;
+use crate::election::source_state::{SenderReaction, SourceState};
 use crate::journal::io::summaries::has_single_source;
 use crate::journal::io::writer::WriteWait;
 use crate::ledger::group_ledger::Answer;
@@ -141,7 +141,12 @@ impl SourceConn {
         }
         drop(in_flight);
         if let Some(answer) = answer {
-            return self.answer_forwarded((inbound, &write), answer, counts).await;
+            let answered = self.answer_forwarded((inbound, &write), answer, counts).await;
+            // The status does not show it if a 404 makes this sender back off.
+            if !is_acknowledged {
+                self.resolver.on_answered(SenderReaction::Retry);
+            }
+            return answered;
         }
         self.count(Counter::Held, Counter::HeldBytes, write.body().len());
         core.handle.counters.add(Counter::Covered, u64::from(!is_held));

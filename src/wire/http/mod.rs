@@ -22,3 +22,4 @@ pub mod reply;
 pub mod rewrite;
 pub mod tenant;
 pub mod url;
+pub mod user_agent;

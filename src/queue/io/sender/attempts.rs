@@ -206,7 +206,7 @@ impl QueueSenderState {
         message: String,
     ) -> FailedAttempt {
         self.logger.borrow_mut().on_refused(&message, self.now());
-        let failed = FailedAttempt { status: None, message, retry_after: None };
+        let failed = FailedAttempt { code: None, status: None, message, retry_after: None };
         self.note_failure(meta, redelivery, place, &failed);
         failed
     }
