@@ -72,7 +72,8 @@ impl Badge {
             ClockOff => "a clock is off",
             LackingTargets => "a replica lacks targets",
             CoreStuck | Ending | Unsettled | NoAddress | Endpoint | QueueBehind | HoldDir
-            | NoCopies | NodeGone | ConfigRefused | NoLeader | NothingPromoted | SamplesLost => {
+            | NoCopies | NodeGone | ConfigRefused | NoLeader | NothingPromoted | SamplesLost
+            | LoginFailed => {
                 return None;
             }
         };

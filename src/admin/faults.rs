@@ -81,6 +81,8 @@ pub enum FaultKind {
     OtherDestination,
     /// A node of the cluster is dead, or has never joined.
     NodeGone,
+    /// A sender has a wrong password, and nothing is lost so far.
+    LoginFailed,
 }
 
 impl FaultKind {
@@ -109,6 +111,7 @@ impl FaultKind {
         FaultKind::LackingTargets,
         FaultKind::OtherDestination,
         FaultKind::NodeGone,
+        FaultKind::LoginFailed,
     ];
 
     /// Label of the metric.
@@ -138,6 +141,7 @@ impl FaultKind {
             FaultKind::LackingTargets => "lacking_targets",
             FaultKind::OtherDestination => "other_destination",
             FaultKind::NodeGone => "node_gone",
+            FaultKind::LoginFailed => "login_failed",
         }
     }
 
@@ -227,6 +231,7 @@ impl AdminState {
         };
         faults.extend(of_cores(|it| &it.hold_dir_error).map(|it| FaultKind::HoldDir.fault(it)));
         faults.extend(of_cores(|it| &it.copies_error).map(|it| FaultKind::NoCopies.fault(it)));
+        faults.extend(of_cores(|it| &it.login_error).map(|it| FaultKind::LoginFailed.fault(it)));
         let gone = self.peers.load().faults(self.clock.now());
         faults.extend(gone.into_iter().map(|text| FaultKind::NodeGone.fault(text)));
         faults.extend(self.reloads.load().fault().map(|text| FaultKind::ConfigRefused.fault(text)));

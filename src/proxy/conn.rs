@@ -12,6 +12,7 @@ mod merge;
 mod opening;
 mod relay;
 mod replicas;
+mod turned_away;
 
 use std::net::SocketAddr;
 use std::rc::Rc;

@@ -398,6 +398,8 @@ pub struct CoreHandle {
     pub hold_dir_error: LastError,
     /// The latest failure to send journal copies or held requests to another node.
     pub copies_error: LastError,
+    /// The latest failed login that is no loss.
+    pub login_error: LastError,
     /// Accepted connections that the core has not picked up yet.
     inbox: ArrayQueue<AcceptedConnection>,
     changes: SegQueue<ConfigChange>,
@@ -415,6 +417,7 @@ impl CoreHandle {
             waker: Arc::new(CoreWaker::new(waker)),
             hold_dir_error: LastError::default(),
             copies_error: LastError::default(),
+            login_error: LastError::default(),
             inbox: ArrayQueue::new(INBOX_MAX),
             changes: SegQueue::new(),
             stopping: AtomicBool::new(false),

@@ -790,6 +790,36 @@ impl SourceResolver {
         self.core.groups.all().contains_key(name).then(|| name.labels())
     }
 
+    /// Returns the name of the standby that has probably sent a head without a valid login, if its
+    /// promoted source is live. The body is not read, so the address stands in for replica labels.
+    pub fn likely_standby(&self, head: &Head<'_>) -> Option<String> {
+        let address = self.forwarded_client(head).unwrap_or(self.peer);
+        let claimed = self.claimed_by_head(head, address).ok()?;
+        let (groups, now) = (&self.core.groups, self.core.now());
+        let group = groups.all().get(&claimed.group)?.clone();
+        let is_likely = |it: &&Arc<SourceState>| match claimed.login_of_unnamed {
+            None => it.name == claimed.name,
+            Some(_) => {
+                (it.heard().address.ip(), it.heard().weight) == (address.ip(), claimed.weight)
+            }
+        };
+        let mut standby = None;
+        for seat in groups.seats_of(&group) {
+            let (view, sources) = (seat.view(), seat.sources());
+            let promoted =
+                sources.all.iter().find(|it| view.is_promoted(it.id) && !it.is_lost(now));
+            promoted.filter(|it| !is_likely(it))?;
+            let known = sources.all.iter().find(is_likely).map(|it| it.name.without_port());
+            // A source that is refused for long is forgotten, but for its name.
+            let mut lost = seat.lost_standby().into_iter().flat_map(|it| it.names.clone());
+            let lost = lost.find(|it| {
+                claimed.login_of_unnamed.is_some() || *it == claimed.name.without_port()
+            });
+            standby = standby.or(known).or(lost);
+        }
+        standby
+    }
+
     /// Returns the newest sample timestamp of the last request's source.
     pub fn newest_sample(&self) -> Option<UnixMillis> {
         self.resolved.as_ref()?.source.newest_sample()

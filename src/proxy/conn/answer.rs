@@ -356,25 +356,6 @@ impl SourceConn {
         }
     }
 
-    /// Lists metrics as lost if their sender drops them on this refusal. A refused head has no
-    /// group: a stranger could otherwise fill the list with names.
-    fn list_if_lost(&self, refusal: Refusal, request: Option<&InboundRequest>) {
-        let intent =
-            || request.map_or_else(|| Intent::of_refused(self.buffer.bytes()), |it| it.intent);
-        if !refusal.is_unlisted_loss() || intent() != Intent::Metrics {
-            return;
-        }
-        let (core, (status, why), sender) =
-            (&self.core, refusal.status(), self.resolver.peer().ip());
-        let message = format!("Highlander answered {status} to {sender}: {why}");
-        if core.turned_away_log_limit.allows(core.now()) {
-            core.log.warn(&format!("{message}; a sender drops such a request"));
-        }
-        let loss = Loss::new(LossCause::TurnedAway, message, core.clock.unix_now());
-        let group = request.and_then(|_| self.resolver.group_labels());
-        core.ledgers.context.losses.add(Loss { group, requests: 1, ..loss });
-    }
-
     async fn write_refusal(
         &mut self,
         refusal: Refusal,
