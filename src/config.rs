@@ -15,6 +15,7 @@ mod headers;
 pub mod issuer;
 mod keys;
 pub mod named_files;
+mod odd_settings;
 mod paths;
 pub mod queue;
 mod remote_write;
@@ -116,6 +117,8 @@ pub struct Config {
     pub cluster: Option<Cluster>,
     /// Warnings about risky settings, logged once at startup.
     pub warnings: Vec<String>,
+    /// The warnings about settings that are hardly meant, which the status shows too.
+    pub odd_settings: Vec<String>,
 }
 
 impl Config {
@@ -232,6 +235,7 @@ impl Config {
             ),
             cluster: cluster::cluster(cli, &mut faults),
             warnings: Vec::new(),
+            odd_settings: Vec::new(),
         };
         if config.body_bytes_max > LARGE_BODIES_BYTES_MAX {
             let max = LARGE_BODIES_BYTES_MAX >> 20;
@@ -256,7 +260,8 @@ impl Config {
             false => "--remote".to_owned(),
         };
         refuse_clashes(&config, url_of, &mut faults);
-        config.warnings = faults.warnings();
+        config.odd_settings = odd_settings::find(&config, cli);
+        config.warnings = [faults.warnings(), config.odd_settings.clone()].concat();
         if faults.are_none() { Ok(config) } else { Err(faults.into_all()) }
     }
 

@@ -252,6 +252,7 @@ pub fn start_with(
         ledgers,
         upstreams: ArcSwap::from_pointee(Upstreams::default()),
         reloads: CopyOnWrite::new(ReloadStatus::since(began)),
+        odd_settings: ArcSwap::from_pointee(config.odd_settings.clone()),
         cluster: cluster_handle.clone(),
         peers: ArcSwap::default(),
         clock,

@@ -73,7 +73,7 @@ impl Badge {
             LackingTargets => "a replica lacks targets",
             CoreStuck | Ending | Unsettled | NoAddress | Endpoint | QueueBehind | HoldDir
             | NoCopies | NodeGone | ConfigRefused | NoLeader | NothingPromoted | SamplesLost
-            | LoginFailed => {
+            | LoginFailed | OddParameter => {
                 return None;
             }
         };

@@ -83,6 +83,8 @@ pub enum FaultKind {
     NodeGone,
     /// A sender has a wrong password, and nothing is lost so far.
     LoginFailed,
+    /// A `highlander_*` parameter is plainly not what was meant.
+    OddParameter,
 }
 
 impl FaultKind {
@@ -112,6 +114,7 @@ impl FaultKind {
         FaultKind::OtherDestination,
         FaultKind::NodeGone,
         FaultKind::LoginFailed,
+        FaultKind::OddParameter,
     ];
 
     /// Label of the metric.
@@ -141,6 +144,7 @@ impl FaultKind {
             FaultKind::LackingTargets => "lacking_targets",
             FaultKind::OtherDestination => "other_destination",
             FaultKind::NodeGone => "node_gone",
+            FaultKind::OddParameter => "odd_parameter",
             FaultKind::LoginFailed => "login_failed",
         }
     }
@@ -232,6 +236,8 @@ impl AdminState {
         faults.extend(of_cores(|it| &it.hold_dir_error).map(|it| FaultKind::HoldDir.fault(it)));
         faults.extend(of_cores(|it| &it.copies_error).map(|it| FaultKind::NoCopies.fault(it)));
         faults.extend(of_cores(|it| &it.login_error).map(|it| FaultKind::LoginFailed.fault(it)));
+        faults
+            .extend(of_cores(|it| &it.parameter_error).map(|it| FaultKind::OddParameter.fault(it)));
         let gone = self.peers.load().faults(self.clock.now());
         faults.extend(gone.into_iter().map(|text| FaultKind::NodeGone.fault(text)));
         faults.extend(self.reloads.load().fault().map(|text| FaultKind::ConfigRefused.fault(text)));

@@ -45,6 +45,8 @@ pub struct AdminState {
     pub hold_dir_space: Option<Arc<HoldDirSpace>>,
     pub upstreams: ArcSwap<Upstreams>,
     pub reloads: CopyOnWrite<ReloadStatus>,
+    /// Describes the current settings that are hardly meant.
+    pub odd_settings: ArcSwap<Vec<String>>,
     /// `None` without a cluster.
     pub cluster: Option<Arc<ClusterHandle>>,
     /// The status reports of the other nodes.

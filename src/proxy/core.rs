@@ -400,6 +400,8 @@ pub struct CoreHandle {
     pub copies_error: LastError,
     /// The latest failed login that is no loss.
     pub login_error: LastError,
+    /// The latest slip in a source's `highlander_*` parameters.
+    pub parameter_error: LastError,
     /// Accepted connections that the core has not picked up yet.
     inbox: ArrayQueue<AcceptedConnection>,
     changes: SegQueue<ConfigChange>,
@@ -418,6 +420,7 @@ impl CoreHandle {
             hold_dir_error: LastError::default(),
             copies_error: LastError::default(),
             login_error: LastError::default(),
+            parameter_error: LastError::default(),
             inbox: ArrayQueue::new(INBOX_MAX),
             changes: SegQueue::new(),
             stopping: AtomicBool::new(false),

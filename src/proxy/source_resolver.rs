@@ -30,9 +30,9 @@ use crate::runtime::metrics::Counter;
 use crate::upstream::known_sources::SourceNames;
 use crate::upstream::loss_list::GroupLabels;
 use crate::wire::http::credentials::{CredentialReader, Credentials};
-use crate::wire::http::forwarded;
 use crate::wire::http::head::{Head, Parameters, Persistence};
 use crate::wire::http::reply::Refusal;
+use crate::wire::http::{forwarded, odd_parameter};
 use crate::wire::remote_write::announcement::{BodyKind, Intent};
 use crate::wire::remote_write::replica_labels::{ReplicaValue, Tally};
 
@@ -100,6 +100,8 @@ pub struct SourceResolver {
     has_asked_to_close: bool,
     /// The token for requests that this node relays.
     own_relay_token: LastRelayToken,
+    /// The slip in the parameters of the last head, if it has one.
+    odd_parameter: RefCell<Option<String>>,
 }
 
 /// Where a request came from directly.
@@ -243,6 +245,7 @@ impl SourceResolver {
             is_passing: false,
             has_asked_to_close: false,
             own_relay_token: RefCell::default(),
+            odd_parameter: RefCell::default(),
         }
     }
 
@@ -577,6 +580,11 @@ impl SourceResolver {
         if has_bad_weight {
             self.core.handle.counters.add(Counter::WeightsUnreadable, 1);
         }
+        let bad_weight = || {
+            has_bad_weight
+                .then(|| "'highlander_weight' is no number from 0 on, and counts as 0".into())
+        };
+        self.odd_parameter.replace(odd_parameter::find(head.target).or_else(bad_weight));
         let group = GroupName { tenant: tenant.into(), group };
         let hop = Hop::FromSource;
         Ok(ClaimedIdentity { group, name, login_of_unnamed, weight, address, hop })
@@ -644,6 +652,15 @@ impl SourceResolver {
         }
         let now = self.core.now();
         source.on_heard(self.core.handle.index, now);
+        if let Some(slip) =
+            self.odd_parameter.borrow().as_ref().filter(|_| intent == Intent::Metrics)
+        {
+            let name = source.name_without_port.escape_debug();
+            self.core
+                .handle
+                .parameter_error
+                .note(now, || format!("in the URL of source '{name}', {slip}"));
+        }
         if self.is_mirror && !self.is_relayed() {
             source.mirror.on_direct_request(now);
         }

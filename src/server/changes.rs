@@ -49,6 +49,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         log_level,
         cluster,
         warnings: _,
+        odd_settings: _,
     } = before;
     let address = |admin: &Option<Admin>| admin.as_ref().map(|it| it.address);
     let web = |admin: &Option<Admin>| admin.as_ref().and_then(|it| it.web.clone());

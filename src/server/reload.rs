@@ -91,6 +91,7 @@ impl Reloader {
                 for warning in warnings.chain(thread_settings::descriptor_warning(&ready.config)) {
                     log.warn(&warning);
                 }
+                admin_state.odd_settings.store(Arc::new(ready.config.odd_settings.clone()));
                 let said = self.apply(&mut state, ready);
                 admin_state.reloads.update(|it| it.on_applied(admin_state.clock.unix_now()));
                 log.info(&format!("configuration read again for {who}: {said}"));

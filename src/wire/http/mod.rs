@@ -16,6 +16,7 @@ pub mod form;
 pub mod forward_proxy;
 pub mod forwarded;
 pub mod head;
+pub mod odd_parameter;
 pub mod page;
 pub mod redirect;
 pub mod reply;
