@@ -38,10 +38,14 @@ pub fn promoted_refusal(
                 true => "an endpoint refuses earlier samples of its own".into(),
                 false => format!("an endpoint refuses earlier samples of {standby}"),
             },
-            format!(
-                "this ends when those are stored; if they will never be, give them up with: {}",
-                ctl_command("skip", &seat.name)
-            ),
+            match ledger.endpoint_health {
+                // In an outage nothing is wrong with the samples, and a skip would only lose them.
+                EndpointHealth::Down => "this ends when the endpoints are back".into(),
+                EndpointHealth::Well | EndpointHealth::RefusesSome => format!(
+                    "this ends when those are stored; if they will never be, give them up with: {}",
+                    ctl_command("skip", &seat.name)
+                ),
+            },
         ),
         Hindrance::Memory => (
             "the group has used its share of --hold-memory".into(),

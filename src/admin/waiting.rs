@@ -58,6 +58,9 @@ pub fn sentence(state: &AdminState, endpoint: &str, waiting: &Waiting) -> String
     let (place, remedy) = match place {
         WaitingPlace::Source => ("at the source, which tries again", String::new()),
         WaitingPlace::Hold => ("among the held requests", String::new()),
+        WaitingPlace::Queue if !may_blame_request(message) => {
+            ("at the front of the queue", String::new())
+        }
         WaitingPlace::Queue => (
             "at the front of the queue",
             format!(
@@ -76,4 +79,10 @@ pub fn sentence(state: &AdminState, endpoint: &str, waiting: &Waiting) -> String
     format!(
         "endpoint '{endpoint}' {message}; since {since} {what} of {sender} {waits} {place}{remedy}"
     )
+}
+
+/// Returns whether an endpoint's error may be about one request. In a plain outage, a skip would only lose data.
+fn may_blame_request(message: &str) -> bool {
+    let code = message.strip_prefix("answers ").and_then(|it| it.get(..3));
+    code.is_some_and(|it| !["429", "502", "503", "504"].contains(&it))
 }
