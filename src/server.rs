@@ -29,6 +29,7 @@ use crate::admin::state::{AdminState, Upstreams};
 use crate::base::limits::{
     ENDPOINTS_EVER_MAX, HOLD_WRITE_DEADLINE, RESTART_PROMOTION_GRACE, STANDBY_REMEMBERED,
 };
+use crate::base::text::counted;
 use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::io::cluster_sync::ClusterSync;
@@ -325,6 +326,19 @@ impl RunningServer {
         for worker in self.workers {
             if let Err(error) = worker.join() {
                 log.error(&format!("a core ended badly: {error}"));
+            }
+        }
+        if self.hold_dir.is_none() {
+            let ledgers = self.admin_state.ledgers.all();
+            if let held @ 1.. = ledgers
+                .values()
+                .map(|it| it.ledger.lock_blocking().unsettled_requests() as u64)
+                .sum()
+            {
+                log.warn(&format!(
+                    "{} with held samples end with this process: --hold-dir would keep them",
+                    counted(held, "request")
+                ));
             }
         }
         if self.hold_dir.is_some_and(|thread| !thread.stop(HOLD_WRITE_DEADLINE)) {

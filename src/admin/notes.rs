@@ -30,18 +30,26 @@ fn first_few(mut notes: impl Iterator<Item = String>) -> Vec<String> {
     shown
 }
 
-fn assumption(Assumption { group, ground, span, samples, .. }: &Assumption) -> String {
-    let why = match ground {
-        Ground::BeforeLedger => "that was before this node's ledger began",
-        Ground::Rejected => {
-            "that was before this node's ledger began, and the storage has rejected them"
+fn assumption(Assumption { group, ground, span, count, .. }: &Assumption) -> String {
+    let (unit, why) = match ground {
+        Ground::BeforeLedger => ("sample", "that was before this node's ledger began"),
+        Ground::Rejected => (
+            "sample",
+            "that was before this node's ledger began, and the storage has rejected them",
+        ),
+        Ground::Unreadable => {
+            ("request", "a standby's can't be read, and the promoted source has kept pushing")
         }
+        Ground::Untransferred => (
+            "request",
+            "the leader has not got them from another node in time, but from their senders perhaps",
+        ),
     };
     let [from, to] = span.map(local_time);
     format!(
         "in {} the span from {from} to {to} is assumed to be stored, and Highlander has dropped \
          {} of it: {why} (highlander verify checks the storage)",
         describe_group(&GroupName::of_labels(group)),
-        counted(*samples, "sample")
+        counted(*count, unit)
     )
 }

@@ -23,6 +23,7 @@ use crate::proxy::queueing::{Appender, Queueing};
 use crate::runtime::metrics::Counter;
 use crate::runtime::planted_panic::panic_if_planted;
 use crate::upstream::endpoint::{Endpoint, Recipient, WaitingPlace};
+use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::redelivery::{FailedAttempt, Redelivery};
 use crate::wire::http::answer::WriteStatus;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -156,6 +157,13 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     let written = core.with_reader(place, move |reader| reader.write(&held, None, &content)).await;
     // This should not fail: the body was decoded on arrival, and we wrote the head ourselves.
     let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
+        let message = "a held request can't be written again: has a reload lowered --max-decoded?";
+        let loss = Loss::new(LossCause::Dropped, message.into(), core.clock.unix_now());
+        core.ledgers.context.losses.add(Loss {
+            group: Some(group.name.labels()),
+            requests: 1,
+            ..loss
+        });
         return Answer::Rejected;
     };
     let Ok(due_answer) = record_sending(core, group, &outgoing.source, &request).await else {

@@ -17,7 +17,8 @@ pub struct Assumption {
     pub ground: Ground,
     /// The oldest and the newest timestamp.
     pub span: [UnixMillis; 2],
-    pub samples: u64,
+    /// The number of samples, or of requests if they were not read.
+    pub count: u64,
     /// When the entry last grew.
     pub noted: UnixMillis,
 }
@@ -29,6 +30,10 @@ pub enum Ground {
     BeforeLedger,
     /// They are as old, and the storage has rejected them.
     Rejected,
+    /// A standby's requests can't be read, and the promoted source has stayed.
+    Unreadable,
+    /// Another node had acknowledged the requests, and they have not reached the leader in time.
+    Untransferred,
 }
 
 /// The assumptions of this process. Both lists have the latest entry first.
@@ -47,7 +52,7 @@ impl Assumptions {
             let mut sum = new.clone();
             for old in all.extract_if(.., |it| (&it.group, it.ground) == (&new.group, new.ground)) {
                 sum.span = [sum.span[0].min(old.span[0]), sum.span[1].max(old.span[1])];
-                sum.samples = sum.samples.saturating_add(old.samples);
+                sum.count = sum.count.saturating_add(old.count);
             }
             all.insert(0, sum);
             all.truncate(GROUPS_MAX);

@@ -300,7 +300,7 @@ impl LossList {
                 group,
                 ground,
                 span: [from, to],
-                samples,
+                count: samples,
                 noted: listed,
             });
         } else if loss.samples > 0 || loss.requests > 0 || loss.cause == LossCause::Silence {

@@ -169,7 +169,12 @@ impl GroupLedger {
     pub(super) fn on_overtaken(&mut self, link: Link) {
         let request = &self.held[link.request];
         match request.custody {
-            Custody::Sender | Custody::Unknown | Custody::Nobody => self.end(link, |_| {}),
+            Custody::Sender | Custody::Nobody => self.end(link, |_| {}),
+            // The other process may have acknowledged it, and may have stored it.
+            Custody::Unknown => {
+                self.on_assumed_stored(link);
+                self.end(link, |_| {});
+            }
             Custody::Ledger => {
                 self.give_up_all(self.held[link].series, request.source, GivenUp::Refused)
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{LedgerDriver, NotedLoss, Reports};
+use super::{LedgerDriver, NotedLoss, OtherHolder, Reports};
 use crate::base::text::{counted, shortened};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
@@ -15,6 +15,7 @@ use crate::ledger::reports::missed::{ListedMisses, Missed};
 use crate::ledger::reports::refused::{RefusedSamples, RetriedRequest};
 use crate::ledger::reports::timeline::Activity;
 use crate::ledger::rule::LedgerRole;
+use crate::ledger::state::held::Custody;
 use crate::upstream::assumptions::{Assumption, Ground};
 use crate::upstream::loss_list::{EXAMPLE_BYTES_MAX, Loss, LossCause};
 use crate::wire::remote_write::labels::LabelSet;
@@ -57,6 +58,13 @@ impl LedgerDriver {
         self.report_losses(at.unix_now);
     }
 
+    /// Returns the number of acknowledged requests of which only this process has unsettled samples.
+    pub fn unsettled_requests(&self) -> usize {
+        let is_only_here =
+            |id| self.bodies.get(&id).is_some_and(|it| it.also_at == OtherHolder::Nobody);
+        self.ledger.unsettled(|id, custody| custody == Custody::Ledger && is_only_here(id)).len()
+    }
+
     fn report_losses(&mut self, now: UnixMillis) {
         if let Missed { samples, span: Some((from, to)), .. } =
             std::mem::take(&mut self.reports.assumed)
@@ -66,7 +74,7 @@ impl LedgerDriver {
                 group,
                 ground: Ground::BeforeLedger,
                 span,
-                samples,
+                count: samples,
                 noted: now,
             });
         }
@@ -86,6 +94,20 @@ impl LedgerDriver {
                 }
                 None => list.add(loss),
             }
+        }
+    }
+
+    /// Reports whole requests that are dropped without evidence, by the times of their arrival.
+    pub(super) fn report_assumed(&self, ground: Ground, arrivals: &[UnixMillis]) {
+        if let Some((from, to)) = arrivals.iter().min().zip(arrivals.iter().max()) {
+            let (group, count) = (self.group.name.labels(), arrivals.len() as u64);
+            self.context.losses.assumptions.add(Assumption {
+                group,
+                ground,
+                span: [*from, *to],
+                count,
+                noted: *to,
+            });
         }
     }
 

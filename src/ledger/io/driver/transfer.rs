@@ -34,6 +34,7 @@ use crate::ledger::io::context::Moment;
 use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::ledger::state::held::Custody;
 use crate::ledger::state::sources::Slot;
+use crate::upstream::assumptions::Ground;
 use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -125,6 +126,12 @@ impl LedgerDriver {
         Some(HeldBody { recorded: scraped, ..body.clone() })
     }
 
+    /// Drops a mirror's backlog that can't be sent to the leader, so that its sources are not refused.
+    fn give_up_before_leader(&mut self) {
+        let arrivals = Vec::from_iter(self.transfers.before_leader.drain(..).map(|it| it.recorded));
+        self.report_assumed(Ground::Untransferred, &arrivals);
+    }
+
     fn needs_transfer_to(&self, leader: Peer, body: &HeldBody) -> bool {
         match body.also_at {
             OtherHolder::Nobody => true,
@@ -151,7 +158,7 @@ impl LedgerDriver {
         let mut transfer = match (self.transfers.current.take().filter(is_wanted), lead) {
             (Some(current), None) if self.transfers.is_paused(current.to, at.now) => {
                 self.transfers.current = Some(current);
-                self.transfers.before_leader.clear();
+                self.give_up_before_leader();
                 return None;
             }
             (Some(current), _) => current,
@@ -199,7 +206,7 @@ impl LedgerDriver {
     /// On a follower, starts transferring the held requests that the leader may lack.
     fn begin_transfer_to(&mut self, leader: Peer, now: Millis) -> Option<Transfer> {
         if self.ledger.role() != LedgerRole::Follows || self.transfers.is_paused(leader, now) {
-            self.transfers.before_leader.clear();
+            self.give_up_before_leader();
             return None;
         }
         // Read this before the bodies: the cluster thread may flag another source meanwhile.
@@ -305,7 +312,9 @@ impl LedgerDriver {
                 self.transfers.failed = Some((transfer.to, now));
                 let since = *transfer.failing_since.get_or_insert(now);
                 if now.since(since) > self.ledger.settings.hold_window {
-                    return;
+                    let arrivals =
+                        Vec::from_iter(transfer.unsent.iter().map(|(it, _)| it.recorded));
+                    return self.report_assumed(Ground::Untransferred, &arrivals);
                 }
             }
         }
@@ -358,7 +367,9 @@ impl LedgerDriver {
         match inherited {
             // The group has had a single source for a whole hold window, and no longer parses its
             // requests. The transferred samples come too late.
-            _ if leads && self.parses_bodies_since.is_none() => {}
+            _ if leads && self.parses_bodies_since.is_none() => {
+                self.report_assumed(Ground::Untransferred, &[recorded])
+            }
             Inherited::Sent(request) if leads => {
                 let held = Inherited::Held(request.clone());
                 self.take_inherited(source, (&held, RecordOrigin::OtherNode), reading, at);

@@ -21,6 +21,7 @@ use crate::ledger::io::context::Moment;
 use crate::ledger::io::jobs::{BodyJob, DoneJob};
 use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::runtime::metrics::{Counter, Counters};
+use crate::upstream::assumptions::Ground;
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 
 /// A debug build checks the invariants of a ledger that holds at most this much. The check visits
@@ -230,6 +231,10 @@ impl LedgerDriver {
             settings.hold_window.max(settings.expiry.expiry_max.after(settings.tick.times(2)));
         if self.first_unread().is_none() && self.unread_due != Millis(u64::MAX) {
             let old = self.unread.iter().take_while(|it| now.since(it.arrived) > window).count();
+            if self.ledger.role() == LedgerRole::Leads {
+                let arrivals = Vec::from_iter(self.unread.iter().take(old).map(|it| it.recorded));
+                self.report_assumed(Ground::Unreadable, &arrivals);
+            }
             self.body_bytes -= self.unread.drain(..old).map(|body| body.bytes()).sum::<usize>();
         }
         self.rejected.retain(|(_, since)| now.since(*since) < SENDER_RETRIES_WITHIN.times(2));
