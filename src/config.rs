@@ -260,7 +260,19 @@ impl Config {
             false => "--remote".to_owned(),
         };
         refuse_clashes(&config, url_of, &mut faults);
-        config.odd_settings = odd_settings::find(&config, cli);
+        config.odd_settings = odd_settings::find(
+            &cli.replica_labels,
+            [
+                ("--hold-window", config.hold_window),
+                ("--health-tick", config.health_tick),
+                ("--health-expiry", config.expiry.expiry),
+            ],
+            [
+                ("--hold-memory", config.hold_bytes_max),
+                ("--max-body", config.body_bytes_max),
+                ("--max-decoded", config.decoded_bytes_max),
+            ],
+        );
         config.warnings = [faults.warnings(), config.odd_settings.clone()].concat();
         if faults.are_none() { Ok(config) } else { Err(faults.into_all()) }
     }

@@ -186,7 +186,7 @@ mod tests {
         let mut peers = Peers::new(2);
         peers.on_members(&[node(1)], Millis(0), UnixMillis(0));
         for faults in [json!(["a", "b"]), json!(["c"])] {
-            let report = json!({ "stored": 5, "faults": faults, "targets": [] });
+            let report = json!({ "stored": 5, "faults": faults, "notes": ["n"], "targets": [] });
             split_report(report.clone())
                 .into_iter()
                 .for_each(|it| peers.on_report_piece(node(1), it, Millis(0)));

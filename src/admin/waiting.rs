@@ -84,5 +84,6 @@ pub fn sentence(state: &AdminState, endpoint: &str, waiting: &Waiting) -> String
 /// Returns whether an endpoint's error may be about one request. In a plain outage, a skip would only lose data.
 fn may_blame_request(message: &str) -> bool {
     let code = message.strip_prefix("answers ").and_then(|it| it.get(..3));
-    code.is_some_and(|it| !["429", "502", "503", "504"].contains(&it))
+    message.starts_with("does not answer in time: read")
+        || code.is_some_and(|it| !["429", "502", "503", "504"].contains(&it))
 }

@@ -3,8 +3,6 @@
 //! They are no errors, because earlier releases took them. `check`, the log and the status name them.
 
 use crate::base::time::Millis;
-use crate::cli::Cli;
-use crate::config::Config;
 
 /// Labels that tell targets, series or whole pairs apart.
 const NO_REPLICA_LABELS: [&str; 7] =
@@ -16,27 +14,22 @@ const WAIT_MAX: Millis = Millis(3_600_000);
 /// One request of Prometheus may be this large, so below it a unit was probably left out.
 const SIZE_BYTES_MIN: usize = 64 << 10;
 
-pub fn find(config: &Config, cli: &Cli) -> Vec<String> {
-    let labels = cli.replica_labels.iter().filter(|it| NO_REPLICA_LABELS.contains(&it.as_str()));
+/// Takes the replica labels, and the flags of waits and of sizes with their values.
+pub fn find(
+    labels: &[String],
+    waits: [(&str, Millis); 3],
+    sizes: [(&str, usize); 3],
+) -> Vec<String> {
+    let labels = labels.iter().filter(|it| NO_REPLICA_LABELS.contains(&it.as_str()));
     let labels = labels.map(|name| {
         format!("--replica-labels has '{name}', which usually tells series apart, not replicas")
     });
-    let waits = [("--hold-window", config.hold_window), ("--health-expiry", config.expiry.expiry)];
     let waits = waits.into_iter().filter(|(_, wait)| !(WAIT_MIN..=WAIT_MAX).contains(wait));
     let waits = waits
         .map(|(flag, wait)| format!("{flag} is {wait}, and seconds are usual: check its unit"));
-    let sizes = [
-        ("--hold-memory", config.hold_bytes_max),
-        ("--max-body", config.body_bytes_max),
-        ("--max-decoded", config.decoded_bytes_max),
-    ];
     let sizes = sizes.into_iter().filter(|(_, bytes)| *bytes < SIZE_BYTES_MIN);
     let sizes = sizes.map(|(flag, bytes)| {
         format!("{flag} is {bytes} bytes, less than a usual request: check its unit")
     });
-    let is_tick_late = config.health_tick > config.expiry.longest();
-    let tick = is_tick_late.then(|| {
-        format!("--health-tick is {}, and a failover may take that long", config.health_tick)
-    });
-    labels.chain(waits).chain(sizes).chain(tick).collect()
+    labels.chain(waits).chain(sizes).collect()
 }

@@ -26,7 +26,6 @@ use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
-use crate::ledger::group_ledger::beginning::Beginning;
 use crate::ledger::reports::missed::ListedMisses;
 use crate::ledger::reports::survey::Survey;
 use crate::ledger::rule::{LedgerRole, Rule, TrackedSince, Waits};
@@ -287,6 +286,17 @@ pub struct GroupLedger {
     refused: usize,
     /// How many partitions of the series table have been due for a sweep since the process started.
     partitions_swept: u64,
+}
+
+/// The origin of a ledger's [`TrackedSince`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Beginning {
+    /// A record of progress, or a fresh first request.
+    Settled,
+    /// There is no record, and no request has come yet.
+    Open,
+    /// The first request was a backlog. Another that begins before this time shows a gap in it.
+    Backlog { gap_before: i64 },
 }
 
 impl GroupLedger {

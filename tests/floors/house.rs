@@ -49,6 +49,7 @@ const SHARED: &[&str] = &[
     "cluster/cluster_handle.rs",
     "election/delivery_marks.rs",
     "election/group_state.rs",
+    "election/group_state/forgetting.rs",
     "election/mirror_state.rs",
     "election/source_state.rs",
     "election/tenant_hints.rs",

@@ -19,18 +19,9 @@ use crate::ledger::state::link::Link;
 use crate::ledger::state::sources::BATCH_WAIT_MS;
 use crate::wire::remote_write::samples::{Role, Sample};
 
-const LAG_MS: i64 = SENDER_LAG_MAX.0 as i64;
+use super::Beginning;
 
-/// The origin of a ledger's [`TrackedSince`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Beginning {
-    /// A record of progress, or a fresh first request.
-    Settled,
-    /// There is no record, and no request has come yet.
-    Open,
-    /// The first request was a backlog. Another that begins before this time shows a gap in it.
-    Backlog { gap_before: i64 },
-}
+const LAG_MS: i64 = SENDER_LAG_MAX.0 as i64;
 
 impl GroupLedger {
     /// Starts tracking now, without any record of what is stored.
