@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use highlander::cli::Cli;
 use highlander::wire::remote_write::protocol::Protocol;
 
-use crate::proxy::handover::{await_hand_overs, now_ms, write};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, write};
 use crate::support::*;
 
 pub fn with_admin(endpoint: &Endpoint) -> Proxy {
@@ -110,7 +110,7 @@ fn the_status_reports_who_is_promoted_who_is_not_and_what_a_hand_over_cost() {
         serde_json::from_slice(&answer.body).expect("it is JSON")
     };
     let (mut one, mut two) = (proxy.connect(), proxy.connect());
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     for (client, name, weight) in [(&mut one, "one", 1), (&mut two, "<b>", 7)] {
         let mut say = |at, value| client.ask(&write(name, weight, Protocol::V1, at, value)).status;
         assert_eq!((say(at, 1.0), say(at + 1000, 1.0)), (204, 204));

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::proxy::actions::{Source, command};
 use crate::proxy::admin::*;
-use crate::proxy::handover::{await_hand_overs, now_ms, write};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, write};
 use crate::support::*;
 
 /// Some faults take half a minute to be told from a restart.
@@ -65,7 +65,7 @@ fn a_hand_over_that_does_not_end_is_named_and_the_node_is_not_ready_until_it_doe
     });
     let proxy = with_admin_and(&endpoint, quick);
     let (mut a, mut b) = (proxy.connect(), proxy.connect());
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     assert_eq!(a.ask(&write("a", 5, Protocol::V1, at, 1.0)).status, 204);
     for step in 0..3 {
         assert_eq!(b.ask(&write("b", 1, Protocol::V1, at + step * 1000, 1.0)).status, 204);
@@ -97,12 +97,12 @@ fn sources_that_get_503_are_named_with_the_limit_that_they_met() {
         cli.hold_memory = Some("20KiB".into());
     });
     let (mut a, mut b) = (proxy.connect(), proxy.connect());
-    let mut at = now_ms() - 600_000;
+    let mut at = long_ago_ms();
     let mut push = || {
         at += 100;
         let _ = a.ask(&write("a", 5, Protocol::V1, at, 1.0));
         let _ = b.ask(&write("b", 1, Protocol::V1, at + 300_000, 2.0));
-        let _ = proxy.connect().ask(&push_of("", "", "c"));
+        let _ = proxy.connect().ask(&write("c", 0, Protocol::V1, at, 3.0));
         assert_eq!(proxy.connect().ask(&push_of("other", "", "a")).status, 503);
         std::thread::sleep(Duration::from_millis(10));
     };
@@ -164,7 +164,7 @@ fn sources_without_common_series_are_named_after_their_first_hand_over() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin_and(&endpoint, quick);
     let (mut a, mut b) = (proxy.connect(), proxy.connect());
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     for (client, name, weight) in [(&mut a, "a", 5), (&mut b, "b", 1)] {
         for step in 0..3 {
             let sample = [Sample { value: 1.0, timestamp_ms: at + step * 1000 }];

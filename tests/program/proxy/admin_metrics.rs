@@ -8,7 +8,7 @@ use highlander::wire::remote_write::protocol::Protocol;
 use crate::proxy::admin::*;
 use crate::proxy::cluster::{ask, node, ports};
 use crate::proxy::fan::{always, config, no_write, packed, quick, stanza};
-use crate::proxy::handover::{await_hand_overs, now_ms, write};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, write};
 use crate::proxy::storage::{request, scrape};
 use crate::support::*;
 
@@ -157,7 +157,7 @@ fn metrics_show_why_a_source_was_promoted_and_how_much_a_hand_over_bridged() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin_and(&endpoint, quick);
     let (mut one, mut two) = (proxy.connect(), proxy.connect());
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     for (client, name, weight) in [(&mut one, "one", 7), (&mut two, "two", 1)] {
         for step in 0..3 {
             let request = write(name, weight, Protocol::V1, at + step * 1000, 1.0);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highlander::cli::Cli;
 
-use crate::proxy::handover::now_ms;
+use crate::proxy::handover::long_ago_ms;
 use crate::proxy::storage::*;
 use crate::support::*;
 
@@ -27,7 +27,7 @@ struct Pair {
 impl Pair {
     fn start(rig: &Rig, tenant: &'static str) -> Pair {
         let clients = [rig.proxy.connect(), rig.proxy.connect()];
-        let mut pair = Pair { clients, tenant, start: now_ms() - 7_200_000 };
+        let mut pair = Pair { clients, tenant, start: long_ago_ms() };
         for round in 0..HEALTHY {
             assert_eq!([A, B].map(|it| pair.push(it, round)), [204; 2]);
         }
@@ -185,7 +185,7 @@ fn at_the_limit_of_series_the_known_ones_are_stored_at_once_and_from_one_replica
     });
     let rig = rig(&storage, |_| {});
     let clients = [rig.proxy.connect(), rig.proxy.connect()];
-    let mut pair = Pair { clients, tenant: "big", start: now_ms() - 100_000 };
+    let mut pair = Pair { clients, tenant: "big", start: long_ago_ms() };
     for round in 0..20 {
         assert_eq!([A, B].map(|it| pair.push(it, round)), [429, 204], "{round}");
     }

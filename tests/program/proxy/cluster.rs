@@ -19,7 +19,7 @@ use highlander::wire::seal::{ClusterKeys, Seal, Stamp};
 
 use crate::program::free_port;
 use crate::proxy::handover::{
-    assert_filled_by_standby, await_hand_overs, now_ms, push_pair, stored, write,
+    assert_filled_by_standby, await_hand_overs, long_ago_ms, now_ms, push_pair, stored, write,
 };
 use crate::support::*;
 
@@ -93,7 +93,7 @@ fn one_node_leads_and_the_other_relays_to_it_what_comes_to_it() {
         let endpoint = Endpoint::storage();
         let ports = ports(2);
         let nodes = [0, 1].map(|place| start(driver, endpoint.address, &ports, place));
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         let mut clients = [nodes[0].connect(), nodes[1].connect()];
         for scrape in 0..10 {
             for (place, node) in nodes.iter().enumerate() {
@@ -129,7 +129,7 @@ fn when_the_leader_goes_the_other_takes_over_and_the_promoted_source_stays() {
         let endpoint = Endpoint::storage();
         let ports = ports(2);
         let nodes = [0, 1].map(|place| start(driver, endpoint.address, &ports, place));
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         for node in &nodes {
             assert_eq!(ask(node, &write("a", 1, Protocol::V1, start, 1.0)).status, 204);
         }
@@ -239,7 +239,7 @@ fn a_datagram_that_comes_again_or_from_elsewhere_changes_nothing() {
     let endpoint = Endpoint::storage();
     let ports = ports(2);
     let nodes = [0, 1].map(|place| start("epoll", endpoint.address, &ports, place));
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     for node in &nodes {
         assert_eq!(ask(node, &write("a", 1, Protocol::V1, at, 1.0)).status, 204);
     }
@@ -287,7 +287,7 @@ fn a_flood_of_datagrams_does_not_change_who_leads() {
     let endpoint = Endpoint::storage();
     let ports = ports(2);
     let nodes = [0, 1].map(|place| start("epoll", endpoint.address, &ports, place));
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     for node in &nodes {
         assert_eq!(ask(node, &write("a", 1, Protocol::V1, at, 1.0)).status, 204);
     }
@@ -332,7 +332,7 @@ fn headers_that_a_node_adds_for_the_endpoint_do_not_reach_the_other_node() {
     let endpoint = Endpoint::storage();
     let ports = ports(2);
     let first = start("epoll", endpoint.address, &ports, 0);
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     assert_eq!(ask(&first, &write("a", 9, Protocol::V1, at, 1.0)).status, 204);
     // Only the second node has a user. It must not relay that user to the first, which has none.
     let second = Proxy::with("epoll", endpoint.address, |cli| {
@@ -375,7 +375,7 @@ fn a_forged_relay_token_makes_no_client_another_source() {
     let endpoint = Endpoint::storage();
     let ports = ports(1);
     let node = start("epoll", endpoint.address, &ports, 0);
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     assert_eq!(ask(&node, &write("a", 9, Protocol::V1, at, 1.0)).status, 204);
     let pass = forged_pass();
     let now = UnixMillis(now_ms());
@@ -426,7 +426,7 @@ fn a_relayed_source_is_idle_while_its_connection_is_open_and_lost_when_it_is_clo
     let endpoint = Endpoint::storage();
     let ports = ports(2);
     let nodes = [0, 1].map(|place| start("epoll", endpoint.address, &ports, place));
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     for node in &nodes {
         assert_eq!(ask(node, &write("warm", 0, Protocol::V1, at, 0.0)).status, 204);
     }
@@ -457,7 +457,7 @@ fn a_relayed_source_whose_proxy_closes_each_connection_is_not_lost() {
     let endpoint = Endpoint::storage();
     let ports = ports(2);
     let nodes = [0, 1].map(|place| start("epoll", endpoint.address, &ports, place));
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     for node in &nodes {
         assert_eq!(ask(node, &write("a", 9, Protocol::V1, at, 0.0)).status, 204);
     }
@@ -485,7 +485,7 @@ fn mirrored_the_one_that_takes_the_lead_has_what_a_dead_source_and_its_standby_p
     let endpoint = Endpoint::storage();
     let ports = ports(2);
     let nodes = [0, 1].map(|place| mirror(endpoint.address, &ports, place));
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     let push = |nodes: &[Proxy], source: &str, scrape: i64, value| {
         for node in nodes {
             let request = write(source, u64::from(source == "a"), Protocol::V1, at + scrape, value);
@@ -544,7 +544,7 @@ fn a_node_without_sources_after_its_start_does_not_lead_a_group_that_another_lea
     // The node that would lead first may also be the one that starts later.
     for later in [0, 1] {
         let first = start("epoll", endpoint.address, &ports, 1 - later);
-        let at = now_ms() - 60_000;
+        let at = long_ago_ms();
         assert_eq!(ask(&first, &write("a", 1, Protocol::V1, at, 1.0)).status, 204);
         let second = start("epoll", endpoint.address, &ports, later);
         // In this time the ticker removes the group, which no source has reached.
@@ -565,7 +565,7 @@ fn mirrored_a_source_that_dies_with_the_leader_is_lost_as_soon_as_its_silence_sa
     let endpoint = Endpoint::storage();
     let ports = ports(2);
     let mut nodes = Vec::from([0, 1].map(|place| mirror(endpoint.address, &ports, place)));
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     for node in &nodes {
         assert_eq!(ask(node, &write("a", 1, Protocol::V1, at, 1.0)).status, 204);
     }
@@ -612,7 +612,7 @@ fn a_node_that_relays_waits_for_the_leader_longer_than_that_for_the_endpoint() {
             cli.remote_timeout = Some(if place == first { "5s" } else { "1s" }.into());
         })
     });
-    let at = now_ms() - 60_000;
+    let at = long_ago_ms();
     assert_eq!(ask(&nodes[first], &write("a", 1, Protocol::V1, at, 1.0)).status, 204);
     let relayed = ask(&nodes[1 - first], &write("a", 1, Protocol::V1, at + 1000, 1.0));
     assert_eq!(relayed.status, 204, "{relayed:?}");

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::proxy::admin::{admin, get, promtool, push_of, text, value, with_admin_and};
 use crate::proxy::cluster::{ask, node, ports};
-use crate::proxy::handover::now_ms;
+use crate::proxy::handover::{long_ago_ms, now_ms};
 use crate::proxy::storage::{Rig, Storage, Verdict, Way, request, scrape};
 use crate::support::*;
 
@@ -169,7 +169,7 @@ fn a_silence_is_never_all_well_and_is_remembered_over_a_restart() {
 fn a_target_that_one_replica_lacks_is_named_and_its_series_explained() {
     let storage = Storage::start(|_| Verdict::take());
     let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", patient);
-    let (start, mut clients) = (now_ms() - 60_000, [rig.proxy.connect(), rig.proxy.connect()]);
+    let (start, mut clients) = (long_ago_ms(), [rig.proxy.connect(), rig.proxy.connect()]);
     let mut play = |round: i64, h9: f64| {
         let of_a =
             of_targets(&[("h1", 1.0), ("h9\u{202e}", h9), ("dead", 0.0)], start + 1000 * round);
@@ -293,7 +293,7 @@ fn a_trial_stores_nothing_and_counts_samples_and_the_scrapes_that_only_a_standby
         patient(cli);
         cli.remote = Some("none".into());
     });
-    let (start, mut clients) = (now_ms() - 60_000, [proxy.connect(), proxy.connect()]);
+    let (start, mut clients) = (long_ago_ms(), [proxy.connect(), proxy.connect()]);
     let mut round = 0;
     let status = await_status(&proxy, |it| {
         let h9 = if round == 5 { 0.0 } else { 1.0 };
@@ -357,7 +357,7 @@ fn a_source_that_gets_429_is_not_said_to_get_5xx() {
     let storage = Storage::start(|_| Verdict::refuse(429, "slow down"));
     let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", patient);
     assert_eq!(
-        rig.proxy.connect().ask(&request("a", 1, "", &scrape(&["one"], now_ms()))).status,
+        rig.proxy.connect().ask(&request("a", 1, "", &scrape(&["one"], long_ago_ms()))).status,
         429
     );
     let group = rig.status()["groups"][0].take();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use highlander::base::limits::QUEUE_DENIED_MAX;
 use highlander::cli::Cli;
 
-use crate::proxy::handover::{await_hand_overs, now_ms};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms};
 use crate::proxy::refused::{fail_over, until_well};
 use crate::proxy::storage::*;
 use crate::support::*;
@@ -119,7 +119,7 @@ impl Pair {
     /// The rounds 0 to 5 are stored with the token `good`.
     fn start(storage: &Storage, offset_ms: i64) -> Pair {
         let rig = Rig::with(storage, Way::Direct, Folder::new(), "", patient);
-        let pair = Pair { rig, start: now_ms() - 300_000, offset_ms };
+        let pair = Pair { rig, start: long_ago_ms(), offset_ms };
         for round in 0..6 {
             assert_eq!(["a", "b"].map(|it| pair.push(it, round, "good")), [204; 2]);
         }

@@ -17,7 +17,7 @@ use highlander::wire::seal::{Seal, Stamp};
 
 use crate::proxy::cluster::{ask, node, ports};
 use crate::proxy::fan::{bodies, config, quick, stanza};
-use crate::proxy::handover::{await_hand_overs, now_ms, stored};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, stored};
 use crate::support::*;
 
 /// Samples of three series as a vmagent sends them, all with this value.
@@ -73,7 +73,7 @@ fn a_standbys_zstd_is_held_filtered_and_sent_on_and_the_promoted_ones_goes_byte_
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, quick);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         let mut sent = Vec::new();
         for scrape in 0..6 {
             let at = start + scrape * 1000;
@@ -107,7 +107,7 @@ fn an_endpoint_without_zstd_gets_snappy_and_the_source_does_not_notice() {
             let endpoint = without_zstd(status);
             let proxy = Proxy::start(driver, endpoint.address);
             let mut client = proxy.connect();
-            let start = now_ms() - 60_000;
+            let start = long_ago_ms();
             for scrape in 0..4 {
                 let request = write("a", 5, &[start + scrape * 1000], 1.0);
                 assert_eq!(client.ask(&request).status, 204);
@@ -158,7 +158,7 @@ fn of_several_endpoints_each_gets_what_it_takes_once_directly_and_from_its_queue
         ];
         let proxy = Proxy::run(config(driver, &stanzas, quick));
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         for scrape in 0..8 {
             let at = start + scrape * 1000;
             if scrape < 5 {
@@ -209,7 +209,7 @@ fn a_standby_that_sends_nothing_but_bodies_loses_none() {
     let endpoint = Endpoint::storage();
     let proxy = Proxy::with("auto", endpoint.address, quick);
     let (mut a, mut b) = (proxy.connect(), proxy.connect());
-    let start = now_ms() - 60_000;
+    let start = long_ago_ms();
     let bare = |source, weight, at: i64| {
         let mut message = WriteRequestBuilder::new();
         message.push(&[("__name__", "a")], &[Sample { value: 1.0, timestamp_ms: start + at }]);
@@ -259,7 +259,7 @@ fn a_node_relays_zstd_as_it_came() {
         let endpoint = Endpoint::storage();
         let ports = ports(2);
         let nodes = [0, 1].map(|place| Proxy::with(driver, endpoint.address, node(&ports, place)));
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         let mut sent = Vec::new();
         for scrape in 0..6 {
             sent.push(write("a", 5, &[start + scrape * 1000], 1.0));
@@ -337,7 +337,7 @@ fn a_leader_of_an_earlier_release_gets_snappy_from_a_node_that_relays_to_it() {
             scope.spawn(|| lead(ports[1], ports[0], earlier.address, &state));
             until("it leads", || state.load(Ordering::Relaxed) == LEADS);
             let proxy = Proxy::with(driver, Endpoint::nowhere().address, node(&ports, 0));
-            let start = now_ms() - 60_000;
+            let start = long_ago_ms();
             let mut client = proxy.connect();
             for scrape in 0..3 {
                 let request = write("a", 5, &[start + scrape * 1000], 1.0);

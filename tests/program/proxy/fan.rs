@@ -12,7 +12,7 @@ use highlander::wire::remote_write::protobuf::put_varint;
 use highlander::wire::remote_write::protocol::Protocol;
 
 use crate::proxy::cluster::{ask, node, ports};
-use crate::proxy::handover::{await_hand_overs, now_ms, stored, write};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, stored, write};
 use crate::support::*;
 
 /// The configuration of an endpoint, with further lines.
@@ -277,7 +277,7 @@ fn a_request_that_one_endpoint_stores_and_another_rejects_is_not_sent_again_in_a
         let (stores, refuses) = (Endpoint::storage(), always(400));
         let proxy = before_all(driver, &[&stores, &refuses], quick);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         for scrape in 0..10 {
             let at = start + scrape * 1000;
             if scrape < 6 {
@@ -302,7 +302,7 @@ fn a_request_that_one_endpoint_stores_and_another_rejects_is_not_sent_again_in_a
 /// the other source, and the time of the first scrape.
 pub fn leave_in_doubt(proxy: &Proxy, status: &AtomicUsize) -> (Client, i64) {
     let (mut a, mut b) = (proxy.connect(), proxy.connect());
-    let start = now_ms() - 60_000;
+    let start = long_ago_ms();
     for scrape in 0..6 {
         let (at, is_last) = (start + scrape * 1000, scrape == 5);
         let code = if is_last { 503 } else { 204 };

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::proxy::admin::{admin, get, text, value};
 use crate::proxy::cluster::{ask, first_to_lead, node, ports};
-use crate::proxy::handover::now_ms;
+use crate::proxy::handover::{long_ago_ms, now_ms};
 use crate::proxy::storage::*;
 use crate::support::*;
 
@@ -40,7 +40,7 @@ impl Pair {
 
     /// Returns a pair that has delivered the healthy rounds of these series.
     fn start(rig: &Rig, names: &[&str]) -> Pair {
-        let mut pair = Pair::connect(rig, now_ms() / 1000 * 1000 - 7_200_000);
+        let mut pair = Pair::connect(rig, long_ago_ms() / 1000 * 1000);
         for round in 0..HEALTHY {
             assert_eq!([A, B].map(|it| pair.push(it, round, names)), [204; 2]);
         }
@@ -301,7 +301,7 @@ fn in_a_cluster_each_node_names_refused_samples_and_the_leader_skips_them() {
     let knows_other = |rig: &Rig| rig.status()["cluster"]["others"] != json!([]);
     until("the nodes have met", || rigs.iter().all(knows_other));
     let (leader, other) = (&rigs[first_to_lead(&ports)], &rigs[1 - first_to_lead(&ports)]);
-    let first = request("a", 5, "", &scrape(&["first"], now_ms() - 7_300_000));
+    let first = request("a", 5, "", &scrape(&["first"], long_ago_ms() - 100_000));
     assert_eq!(ask(&leader.proxy, &first).status, 204);
     let mut pair = Pair::start(other, &["up", "work", BAD_RULE]);
     block_a_series(other, &mut pair, &is_picky);

@@ -25,6 +25,12 @@ pub fn now_ms() -> i64 {
     }
 }
 
+/// Returns a start for scenes that push minutes within moments. It is older than any sender's backlog,
+/// for which a new ledger would wait for other sources.
+pub fn long_ago_ms() -> i64 {
+    now_ms() - 4 * 3_600_000
+}
+
 /// A request of `source` with one sample of each of three series.
 pub fn write(
     source: &str,
@@ -88,7 +94,7 @@ const END: i64 = BACK + 4;
 /// Pushes scrapes of the sources `a` and `b`, until the node knows how often they come. Returns the
 /// time of the first one.
 pub fn push_pair(node: &Proxy) -> i64 {
-    let start = now_ms() - 120_000;
+    let start = long_ago_ms();
     push_until_accepted(node, &write("a", 1, Protocol::V1, start, 1.0));
     let (mut a, mut b) = (node.connect(), node.connect());
     for scrape in 1..PUSHED {
@@ -159,7 +165,7 @@ fn a_standbys_requests_are_sent_on_when_the_promoted_source_dies_and_nothing_twi
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, quick);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         for scrape in 0..10 {
             let at = start + scrape * 1000;
             if scrape < 6 {
@@ -230,7 +236,7 @@ fn a_standby_gets_503_when_there_is_no_room_and_the_promoted_one_goes_on() {
             cli.hold_memory = Some("20KiB".into());
         });
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         let mut refused = 0;
         for scrape in 0..200 {
             let at = start + scrape * 100;
@@ -343,7 +349,7 @@ fn a_lone_source_is_forwarded_unread_and_the_backlog_of_a_new_standby_is_not_sto
             quick(cli);
             cli.hold_window = Some("3s".into());
         });
-        let (mut a, mut b, start) = (proxy.connect(), proxy.connect(), now_ms() - 600_000);
+        let (mut a, mut b, start) = (proxy.connect(), proxy.connect(), long_ago_ms());
         let mut scrapes = 0;
         let mut push_a = || {
             assert_eq!(

@@ -12,7 +12,7 @@ use highlander::wire::remote_write::v1::{self, Sample, WriteRequestBuilder};
 use highlander::wire::remote_write::{encoding, snappy};
 
 use crate::proxy::admin::{admin, get, text, value, with_admin_and};
-use crate::proxy::handover::{await_hand_overs, now_ms};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms};
 use crate::proxy::storage::{Rig, Storage, Verdict, Way, request, series};
 use crate::support::*;
 
@@ -36,7 +36,7 @@ impl Pair {
             cli.merge = Some(merge.into());
         });
         let clients = [proxy.connect(), proxy.connect()];
-        Pair { endpoint, proxy, clients, start: now_ms() - 100_000 }
+        Pair { endpoint, proxy, clients, start: long_ago_ms() }
     }
 
     fn time(&self, replica: usize, round: i64) -> i64 {
@@ -349,7 +349,7 @@ fn large_requests_are_merged_like_small_ones_while_others_come_between_them() {
         cli.health_expiry = Some("60s".into());
         cli.replica_labels = vec!["replica".into()];
     });
-    let start = now_ms() - 60_000;
+    let start = long_ago_ms();
     let scrape = |tenant: &str, replica: &str, count: usize, at: i64| -> Vec<u8> {
         let of = |number| {
             let name = format!("{tenant}_{number}_of_a_name_that_is_as_long_as_a_real_one");

@@ -16,7 +16,7 @@ use highlander::server::{self, StartError};
 use highlander::wire::remote_write::protocol::Protocol;
 
 use crate::proxy::fan::*;
-use crate::proxy::handover::{await_hand_overs, now_ms, samples, stored, write};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, samples, stored, write};
 use crate::support::*;
 
 /// A folder for queues.
@@ -322,7 +322,7 @@ fn a_request_too_large_for_a_queue_does_not_stop_a_hand_over() {
         config.endpoints[1].delivery = Delivery::Queued(small);
         let proxy = Proxy::run(config);
         let (mut a, mut b) = (proxy.connect(), proxy.connect());
-        assert_eq!(a.ask(&write("a", 5, Protocol::V1, now_ms() - 60_000, 1.0)).status, 204);
+        assert_eq!(a.ask(&write("a", 5, Protocol::V1, long_ago_ms(), 1.0)).status, 204);
         let large = remote_write("b", 1, "prometheus.WriteRequest", &in_block(&body(40_000)));
         assert_eq!(b.ask(&large).status, 204, "it is kept for a hand-over");
         let large = remote_write("a", 5, "prometheus.WriteRequest", &in_block(&body(40_001)));

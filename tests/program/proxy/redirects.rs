@@ -6,7 +6,7 @@ use highlander::wire::remote_write::protocol::Protocol;
 use crate::authority::*;
 use crate::proxy::admin::{admin, get, text, with_admin};
 use crate::proxy::fan::{config, quick, stanza};
-use crate::proxy::handover::{await_hand_overs, now_ms, stored, write};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, stored, write};
 use crate::support::*;
 
 /// An endpoint that answers everything with this status and `Location`.
@@ -82,7 +82,7 @@ fn what_is_held_arrives_after_a_hand_over_too() {
     let first = redirecting(308, format!("http://{}/w", storage.address));
     let proxy = Proxy::with("auto", first.address, quick);
     let (mut old, mut new) = (proxy.connect(), proxy.connect());
-    let start = now_ms() - 60_000;
+    let start = long_ago_ms();
     let say = |client: &mut Client, name, at: i64| {
         client
             .ask(&write(

@@ -18,7 +18,7 @@ use crate::proxy::actions::command;
 use crate::proxy::admin::{admin, get, text, value};
 use crate::proxy::cluster;
 use crate::proxy::fan::{bodies, no_write, opaque, packed, quick, unpacked};
-use crate::proxy::handover::{await_hand_overs, now_ms, stored, write};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, stored, write};
 use crate::proxy::storage::{Storage, Verdict, names, request, scrape};
 use crate::support::*;
 
@@ -270,7 +270,7 @@ fn held_requests_go_to_the_new_endpoint_with_its_credentials_and_not_the_old_one
         let old = remote_write(&[("a", &one, "/push", ANN)]);
         let rig = Rig::start(driver, &old, quick);
         let (mut a, mut b) = (rig.proxy.connect(), rig.proxy.connect());
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         let ask_both = |a: &mut Client, b: &mut Client, scrape: i64| {
             let at = start + scrape * 1000;
             assert_eq!(a.ask(&write("a", 5, Protocol::V1, at, 1.0)).status, 204);
@@ -322,7 +322,7 @@ fn held_requests_are_sent_on_with_another_head_when_the_promoted_source_dies() {
             [&request[..at], b"/push", &request[at + text.len()..]].concat()
         };
         let (mut a, mut b) = (rig.proxy.connect(), rig.proxy.connect());
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         let of_a = |at| at_push(write("a", 5, Protocol::V1, start + at, 1.0));
         let of_b = |at| at_push(write("b", 1, Protocol::V1, start + at, 2.0));
         for at in [0, 1000] {
@@ -364,7 +364,7 @@ fn a_reload_in_the_midst_of_an_open_hand_over_costs_no_sample() {
         let (a, b) = (("a", &constant, "", ANN), ("b", &other, "/x", BOB));
         let rig = Rig::start(driver, &remote_write(&[a]), quick);
         let (mut heavy, mut light) = (rig.proxy.connect(), rig.proxy.connect());
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         for scrape in 0..20 {
             let at = start + scrape * 1000;
             if scrape < 5 {

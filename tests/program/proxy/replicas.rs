@@ -16,7 +16,7 @@ use highlander::wire::remote_write::{encoding, snappy};
 use crate::authority::Authority;
 use crate::proxy::admin::{admin, get, text};
 use crate::proxy::cluster;
-use crate::proxy::handover::{await_hand_overs, now_ms, samples};
+use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, samples};
 use crate::proxy::reload::{Rig, remote_write};
 use crate::support::*;
 
@@ -80,7 +80,7 @@ fn a_pair_that_differs_in_its_replica_label_only_fails_over_without_a_sample_twi
         let endpoint = Endpoint::storage();
         let proxy = Proxy::run(config(driver, &endpoint));
         let (mut one, mut two) = (proxy.connect(), proxy.connect());
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         for scrape in 0..6 {
             let at = start + scrape * 1000;
             if scrape < 4 {
@@ -122,7 +122,7 @@ fn shards_that_meet_at_one_ledger_from_two_cores_are_stored_once_each_without_th
             cli.replica_labels = vec!["prometheus_replica".into()];
             (cli.cores, cli.admin) = (Some("2".into()), Some("127.0.0.1:0".into()));
         }));
-        let (start, mut first) = (now_ms() - 30_000, proxy.connect());
+        let (start, mut first) = (long_ago_ms(), proxy.connect());
         assert_eq!(first.ask(&write(Protocol::V1, &["k8s-0"], start)).status, 204);
         let pushes = |shard| (0..SCRAPES).map(move |scrape| (shard, start + scrape * 1000));
         std::thread::scope(|scope| {
@@ -177,7 +177,7 @@ fn a_pair_that_speaks_zstd_fails_over_through_a_queue_which_never_gets_the_label
         [head.as_bytes(), &frame[..bytes]].concat()
     };
     let (mut one, mut two) = (rig.proxy.connect(), rig.proxy.connect());
-    let start = now_ms() - 60_000;
+    let start = long_ago_ms();
     for scrape in 0..6 {
         let at = start + scrape * 1000;
         if scrape < 4 {
@@ -200,7 +200,7 @@ fn what_a_standby_sends_again_on_another_connection_goes_out_once() {
     let endpoint = Endpoint::storage();
     let proxy = Proxy::run(config("epoll", &endpoint));
     let (mut one, mut two) = (proxy.connect(), proxy.connect());
-    let start = now_ms() - 60_000;
+    let start = long_ago_ms();
     assert_eq!(one.ask(&write(Protocol::V1, &["k8s-0"], start)).status, 204);
     assert_eq!(two.ask(&write(Protocol::V1, &["k8s-1"], start + 100)).status, 204);
     // The newest sample of a series never goes out twice, so there are older ones.
@@ -273,7 +273,7 @@ fn a_request_with_series_of_several_replicas_is_parted() {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::run(config("auto", &endpoint));
         let mut agent = proxy.connect();
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         for scrape in 0..3 {
             let both = write(protocol, &["k8s-0", "k8s-1"], start + scrape * 1000);
             let answer = agent.ask(&both);
@@ -297,7 +297,7 @@ fn an_agent_with_both_replicas_goes_on_while_there_is_no_room_for_the_standbys()
     config.hold_bytes_max = 1 << 20;
     let proxy = Proxy::run(config);
     let mut agent = proxy.connect();
-    let (mut at, deadline) = (now_ms() - 3_600_000, Instant::now() + Duration::from_secs(60));
+    let (mut at, deadline) = (long_ago_ms(), Instant::now() + Duration::from_secs(60));
     let (mut accepted, mut other, began) = (0, proxy.connect(), Instant::now());
     while accepted < 50 {
         // By now the standby is known to be a replica, and another one fills the memory.

@@ -6,7 +6,7 @@ use crate::authority::Authority;
 use crate::proxy::actions::command;
 use crate::proxy::admin::{with_admin, with_admin_and};
 use crate::proxy::completeness::{await_status, of_targets};
-use crate::proxy::handover::now_ms;
+use crate::proxy::handover::{long_ago_ms, now_ms};
 use crate::proxy::storage::{Rig, Storage, Verdict, Way, request, scrape};
 use crate::support::*;
 
@@ -122,10 +122,13 @@ fn a_health_check_on_the_data_port_is_no_source_beside_writers_and_keeps_none_al
     drop(writer);
     await_status(&proxy, |it| {
         checks();
-        it["groups"] == json!([]) && it["losses"][0]["cause"] == "silence"
+        it["groups"][0]["promoted"].is_null() && it["losses"][0]["cause"] == "silence"
     });
     checks();
-    assert_eq!(await_status(&proxy, |it| it["ready"] == true)["groups"], json!([]));
+    assert_eq!(
+        await_status(&proxy, |it| it["ready"] == true)["groups"][0]["promoted"],
+        json!(null)
+    );
 }
 
 #[test]
@@ -162,7 +165,7 @@ fn the_scrapes_of_a_standby_count_as_filled_in_after_it_has_replaced_a_lost_sour
     let proxy = with_admin_and(&endpoint, |cli| {
         (cli.health_tick, cli.health_expiry) = (Some("100ms".into()), Some("3s".into()));
     });
-    let (start, mut b) = (now_ms() - 60_000, proxy.connect());
+    let (start, mut b) = (long_ago_ms(), proxy.connect());
     let push = |client: &mut Client, name, weight, at| {
         assert_eq!(
             client.ask(&request(name, weight, "", &of_targets(&[("h", 1.0)], at))).status,
@@ -231,12 +234,14 @@ fn status_prints_json_and_no_flag_of_it_is_ignored_in_silence() {
 }
 
 #[test]
-fn the_silence_of_a_source_that_is_forgotten_as_soon_as_it_is_lost_is_listed() {
+fn the_silence_of_a_source_is_listed_if_both_expiries_are_equal() {
     let endpoint = Endpoint::storage();
     let proxy = with_admin_and(&endpoint, |cli| {
         (cli.health_tick, cli.health_expiry) = (Some("100ms".into()), Some("3s".into()));
         cli.health_expiry_max = Some("3s".into());
     });
     assert!(proxy.connect().ask(&write_with("")).status < 300);
-    await_status(&proxy, |it| it["groups"] == json!([]) && it["losses"][0]["cause"] == "silence");
+    await_status(&proxy, |it| {
+        it["groups"][0]["promoted"].is_null() && it["losses"][0]["cause"] == "silence"
+    });
 }

@@ -23,7 +23,7 @@ use rustls::{ClientConnection, StreamOwned};
 use crate::authority::*;
 use crate::proxy::arrival::connect_from;
 use crate::proxy::cluster::{forged_pass, node, ports};
-use crate::proxy::handover::{now_ms, stored, write};
+use crate::proxy::handover::{long_ago_ms, now_ms, stored, write};
 use crate::support::*;
 
 const TLS: &str = "tls_server_config:\n  cert_file: ours.pem\n  key_file: ours.key\n";
@@ -404,7 +404,7 @@ fn nodes_relay_over_tls_to_one_another_whom_they_have_let_in() {
         let files = trusting(&authority, shown);
         let mut clients = [&nodes[0], &nodes[1]]
             .map(|node| connect(node, &files, "proxy.example").expect("a connection"));
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         for scrape in 0..20 {
             let request = write("a", 5, Protocol::V1, start + scrape * 1000, 1.0);
             let request = with_user(&request, "ann:secret");
@@ -463,7 +463,7 @@ fn a_user_or_a_certificate_makes_a_source_and_has_the_weight_that_a_rule_gives()
         let proxy = Proxy::with(driver, endpoint.address, |cli| cli.config = config);
         let first = files(&authority.sign_called("first"), "first", &authority);
         let second = files(&authority.sign_called("second"), "second", &authority);
-        let start = now_ms() - 60_000;
+        let start = long_ago_ms();
         let ask = |shown: &Option<(PathBuf, PathBuf)>, user: &str, at: i64, value: f64| {
             let files = trusting(&authority, shown.clone());
             let mut client = connect(&proxy, &files, "proxy.example").expect("a connection");

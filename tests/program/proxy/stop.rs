@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use crate::process::Program;
 use crate::proxy::admin::{get, text};
 use crate::proxy::cluster;
-use crate::proxy::handover::now_ms;
+use crate::proxy::handover::{long_ago_ms, now_ms};
 use crate::proxy::storage::*;
 use crate::support::*;
 
@@ -28,7 +28,7 @@ fn begin_to_stop(proxy: Proxy) -> std::thread::JoinHandle<()> {
 /// The promoted source `a` sends four scrapes. The last one follows a gap, and waits for the standby
 /// `b` to fill it. Returns the times of the scrapes.
 fn push_with_a_gap(a: &mut Client, b: &mut Client) -> [i64; 4] {
-    let start = now_ms() - 60_000;
+    let start = long_ago_ms();
     let times = [0, 1000, 2000, 9000].map(|at| start + at);
     for at in times {
         assert_eq!(a.ask(&request("a", 2, "", &scrape(&["work"], at))).status, 204);

@@ -11,7 +11,7 @@ use highlander::cluster::spreading::STEADY_AFTER;
 use highlander::runtime::metrics::Counter;
 
 use crate::proxy::cluster::{ask, first_to_lead, node, ports};
-use crate::proxy::handover::now_ms;
+use crate::proxy::handover::{long_ago_ms, now_ms};
 use crate::proxy::storage::*;
 use crate::support::*;
 
@@ -38,7 +38,7 @@ impl Scene {
             true if !got.points.is_empty() => Verdict::refuse(503, "down"),
             _ => Verdict::take(),
         });
-        let (names, start) = (names(series), now_ms() - 60_000);
+        let (names, start) = (names(series), long_ago_ms());
         Scene { storage, is_down, ports: ports(2), mode, names, start }
     }
 

@@ -1,0 +1,162 @@
+//! The status tells what it has seen, and does not cry wolf.
+
+use std::sync::atomic::Ordering;
+
+use highlander::cli::Cli;
+
+use crate::proxy::evidence::*;
+use crate::proxy::handover::{long_ago_ms, now_ms};
+use crate::proxy::storage::*;
+use crate::support::*;
+
+#[test]
+fn a_span_that_no_replica_has_delivered_is_a_loss() {
+    let (storage, start) = (Storage::start(|_| Verdict::take()), long_ago_ms());
+    let rig = rig_with(&storage, never_lost);
+    let mut pair = Server::pair(&rig, start);
+    play(&mut pair, 0..10);
+    let mut round = 20;
+    until("the span is listed", || {
+        play(&mut pair, round..round + 1);
+        round += 1;
+        losses(&rig) == ["undelivered"]
+    });
+    let loss = &rig.status()["losses"][0];
+    assert_eq!([&loss["from"], &loss["to"]], [start + 90_300, start + 200_000]);
+}
+
+#[test]
+fn a_group_that_does_not_return_after_a_restart_is_missed_until_it_is_retired() {
+    let (storage, folder) = (Storage::start(|_| Verdict::take()), Folder::new());
+    let with_state = |cli: &mut Cli| {
+        soon_lost(cli);
+        cli.state = Some(folder.path().join("state").display().to_string());
+    };
+    let rig = rig_with(&storage, with_state);
+    let (mut pair, mut round) = (Server::pair(&rig, long_ago_ms()), 0);
+    let groups = rig.proxy.running.admin_state.groups.clone();
+    until("its interval is known", || {
+        play(&mut pair, round..round + 1);
+        round += 1;
+        groups.all().values().filter_map(|it| it.progress()).any(|it| it.interval_max.0 < u64::MAX)
+    });
+    rig.stop();
+
+    let rig = rig_with(&storage, with_state);
+    rig.await_wrong(&["nothing is promoted", "highlander ctl retire"]);
+    assert_eq!(rig.ctl(&["retire"]).0, Some(0));
+    until("all is well", || rig.status()["wrong"] == serde_json::json!([]));
+}
+
+#[test]
+fn only_a_silent_group_can_be_retired() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, never_lost);
+    let mut pair = Server::pair(&rig, now_ms());
+    play(&mut pair, 0..1);
+    assert_eq!(rig.ctl(&["retire"]).0, Some(1));
+
+    let rig = rig_with(&storage, soon_lost);
+    play(&mut Server::pair(&rig, now_ms()), 0..1);
+    await_silence(&rig);
+    assert_eq!(rig.ctl(&["retire"]).0, Some(0));
+    until("it is gone", || rig.status()["groups"] == serde_json::json!([]));
+    assert_eq!(rig.status()["wrong"], serde_json::json!([]));
+}
+
+#[test]
+fn a_removed_hold_directory_is_reported_and_made_again() {
+    let (storage, folder) = (Storage::start(|_| Verdict::take()), Folder::new());
+    let dir = folder.path().join("hold");
+    let rig = rig_with(&storage, |cli| cli.hold_dir = Some(dir.display().to_string()));
+    let mut pair = Server::pair(&rig, long_ago_ms());
+    play(&mut pair, 0..1);
+    pair.reverse();
+    play(&mut pair, 1..3);
+    until("it is removed", || std::fs::remove_dir_all(&dir).is_ok());
+    let mut round = 3;
+    until("that is reported", || {
+        play(&mut pair, round..round + 1);
+        round += 1;
+        rig.status()["wrong"].to_string().contains("has lost files")
+    });
+    assert!(dir.exists());
+}
+
+#[test]
+fn a_removed_queue_is_reported() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = Rig::start(&storage, Way::Queued);
+    until("it is removed", || std::fs::remove_dir_all(rig.folder.path()).is_ok());
+    rig.await_wrong(&["queue", "were removed"]);
+}
+
+#[test]
+fn a_sign_in_page_is_a_loss_and_a_bare_ok_is_none() {
+    for (body, expected) in
+        [("<!doctype html><title>Sign in</title>", &["rejected"][..]), ("OK", &[])]
+    {
+        let storage =
+            Storage::start(move |_| Verdict::refuse_with(200, "Content-Type: text/html\r\n", body));
+        let rig = rig_with(&storage, never_lost);
+        assert_eq!(Server::new(&rig, "a", 5, now_ms()).push(0).status, 200);
+        assert_eq!(losses(&rig), expected);
+    }
+}
+
+#[test]
+fn a_404_is_a_loss_only_if_its_sender_drops_the_request() {
+    for (lines, expected) in
+        [("User-Agent: vmagent\r\n", &[][..]), ("User-Agent: Prometheus/3.5.0\r\n", &["denied"])]
+    {
+        let (storage, status) = switched_storage("no route");
+        let rig = rig_with(&storage, never_lost);
+        let mut server = Server::new(&rig, "a", 5, now_ms());
+        server.lines = lines;
+        status.store(404, Ordering::Relaxed);
+        assert_eq!(server.push(0).status, 404);
+        rig.await_wrong(&["404"]);
+        assert_eq!(losses(&rig), expected);
+    }
+}
+
+#[test]
+fn a_wrong_password_is_a_loss_only_for_the_promoted_source() {
+    let storage = Storage::start(|_| Verdict::take());
+    let hash = bcrypt::hash("old", 4).expect("a valid cost");
+    let web = temp_file(&format!("basic_auth_users:\n  me: {hash}\n"));
+    let rig = rig_with(&storage, |cli| {
+        never_lost(cli);
+        cli.web_config = Some(web.display().to_string());
+    });
+    let mut pair = Server::pair(&rig, now_ms());
+    // These are me:old and me:new.
+    let [right, wrong] = ["Authorization: Basic bWU6b2xk\r\n", "Authorization: Basic bWU6bmV3\r\n"];
+    pair.iter_mut().for_each(|it| it.lines = right);
+    play(&mut pair, 0..1);
+    pair.iter_mut().for_each(|it| it.lines = wrong);
+    assert_eq!(pair[1].push(1).status, 401);
+    rig.await_wrong(&["401", "standby 'b'"]);
+    assert_eq!(losses(&rig), [""; 0]);
+    assert_eq!(pair[0].push(1).status, 401);
+    assert_eq!(losses(&rig), ["turned_away"]);
+}
+
+#[test]
+fn a_misspelt_parameter_and_an_odd_setting_are_named() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, |cli| cli.replica_labels = vec!["cluster".into()]);
+    assert_eq!(Server::new(&rig, "a&highlander_gruop=eu", 5, now_ms()).push(0).status, 204);
+    rig.await_wrong(&["source 'a'", "'highlander_gruop' is none of"]);
+    await_note(&rig, "--replica-labels has 'cluster'");
+}
+
+#[test]
+fn a_skip_is_offered_only_if_the_request_may_be_at_fault() {
+    for (status, is_offered) in [(503, false), (500, true)] {
+        let storage = Storage::start(move |_| Verdict::refuse(status, "no"));
+        let rig = Rig::start(&storage, Way::Queued);
+        Server::new(&rig, "a", 5, now_ms()).push(0);
+        assert_eq!(rig.await_wrong(&["front of the queue"]).contains("ctl skip"), is_offered);
+    }
+}
