@@ -72,6 +72,10 @@ pub struct Cli {
     #[argh(option, arg_name = "name")]
     pub remote_server_name: Option<String>,
 
+    /// further path whose requests get the endpoint's credentials, as writes do; repeatable
+    #[argh(option, arg_name = "path")]
+    pub remote_lend_credentials_to: Vec<String>,
+
     /// accept any certificate from an https endpoint
     #[argh(switch)]
     pub remote_insecure_skip_verify: Option<bool>,

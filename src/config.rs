@@ -432,6 +432,11 @@ fn endpoints(
         let tls = is_read.then(|| tls::from_flags(cli, https_host, faults)).flatten();
         let endpoint = EndpointSetting {
             authorization: authorization::from_flags(cli, faults),
+            lent_paths: endpoint::lent_paths(
+                "--remote-lend-credentials-to",
+                &cli.remote_lend_credentials_to,
+                faults,
+            ),
             tls,
             remote_timeout: timeout,
             ..at
@@ -441,6 +446,7 @@ fn endpoints(
     let of_remote = [
         ("--remote", cli.remote.is_some()),
         ("--remote-user", cli.remote_user.is_some()),
+        ("--remote-lend-credentials-to", !cli.remote_lend_credentials_to.is_empty()),
         ("--remote-password", cli.remote_password.is_some()),
         ("--remote-password-file", cli.remote_password_file.is_some()),
     ];

@@ -377,6 +377,7 @@ fn remedy(refusal: Refusal, health: EndpointHealth) -> Option<&'static str> {
         | Refusal::EndpointRedirects
         | Refusal::EndpointLacksCredentials
         | Refusal::BodyMalformed
+        | Refusal::NotLent
         | Refusal::NotLeader => None,
     }
 }

@@ -14,6 +14,13 @@ pub fn all(state: &AdminState) -> Vec<String> {
     let assumptions = state.ledgers.context.losses.assumptions.recent(state.clock.unix_now());
     [
         first_few(assumptions.iter().map(assumption)),
+        first_few(state.upstreams.load().endpoints.iter().filter_map(|it| {
+            Some(format!(
+                "endpoint '{}' {}",
+                it.name,
+                it.history.last_remark.recent(state.clock.now())?
+            ))
+        })),
         first_few(state.odd_settings.load().iter().cloned()),
         first_few(groups.values().filter_map(|it| discards::note(it, state.clock.now()))),
         first_few(groups.values().filter_map(|it| group_faults::notes(it))),

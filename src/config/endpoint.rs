@@ -5,7 +5,10 @@ use super::queue::{Delivery, OutOfOrder};
 use super::tls::TlsSetting;
 use crate::base::secret::Secret;
 use crate::base::time::Millis;
+use crate::base::word::split_list;
+use crate::config::faults::Faults;
 use crate::wire::http::forward_proxy::ProxyRules;
+use crate::wire::http::loan::{LoanRules, is_secret_parameter};
 use crate::wire::http::rewrite::{AddedHeaders, EndpointPath, Route, TargetMapping};
 use crate::wire::http::url::{Scheme, Url, redacted};
 
@@ -27,6 +30,8 @@ pub struct EndpointSetting {
     pub authorization: Option<Secret>,
     /// The issuer of credentials that take the place of `authorization`.
     pub issuer: Option<IssuerSetting>,
+    /// Paths other than write paths whose requests get the credentials, `lend_credentials_to`.
+    pub lent_paths: Vec<String>,
     pub proxies: ProxyRules,
     /// Further headers, which replace the source's own.
     pub headers: Vec<(String, Secret)>,
@@ -86,6 +91,7 @@ impl EndpointSetting {
             mount: TargetMapping::default(),
             authorization: None,
             issuer: None,
+            lent_paths: Vec::new(),
             proxies: ProxyRules::default(),
             headers: Vec::new(),
             tls: None,
@@ -96,6 +102,22 @@ impl EndpointSetting {
             delivery: Delivery::Direct,
             out_of_order: OutOfOrder::Refused,
         }
+    }
+
+    /// Returns `None` if there is nothing to lend, or senders can't choose the path.
+    pub fn loan_rules(&self) -> Option<LoanRules> {
+        let EndpointPath::Prefix(prefix) = &self.mount.path else { return None };
+        let has_client_certificate = self.tls.as_ref().is_some_and(|it| it.cert_file.is_some());
+        let has_credentials = has_client_certificate
+            || self.authorization.is_some()
+            || self.issuer.is_some()
+            || !self.headers.is_empty()
+            || self.mount.query.split(|it| *it == b'&').any(is_secret_parameter);
+        has_credentials.then(|| LoanRules {
+            prefix: prefix.clone(),
+            further_paths: self.lent_paths.clone(),
+            has_client_certificate,
+        })
     }
 
     /// Returns how requests are rewritten for this endpoint.
@@ -115,3 +137,20 @@ impl EndpointSetting {
 
 /// Default of `remote_timeout`, as in Prometheus.
 pub const TIMEOUT: Millis = Millis(30_000);
+
+/// Checks the paths of `lend_credentials_to`, which stand at this flag or key.
+pub fn lent_paths(flag: &str, texts: &[String], faults: &mut Faults) -> Vec<String> {
+    let paths = Vec::from_iter(texts.iter().flat_map(|it| split_list(it)).map(str::to_owned));
+    for path in &paths {
+        if !path.starts_with('/') || path.trim_end_matches('*').contains(['*', '?', '%']) {
+            faults.add(
+                flag,
+                format_args!(
+                    "'{}' is no path such as /api/v1/query or /api/v1/label/*",
+                    redacted(path)
+                ),
+            );
+        }
+    }
+    paths
+}

@@ -41,6 +41,7 @@ pub const KEYS: &[(&str, KeyTarget)] = &[
     ("remote_cert_file", Path(|cli| &mut cli.remote_cert_file)),
     ("remote_key_file", Path(|cli| &mut cli.remote_key_file)),
     ("remote_server_name", Text(|cli| &mut cli.remote_server_name)),
+    ("remote_lend_credentials_to", List(|cli| &mut cli.remote_lend_credentials_to)),
     ("remote_insecure_skip_verify", Switch(|cli| &mut cli.remote_insecure_skip_verify)),
     ("remote_timeout", Text(|cli| &mut cli.remote_timeout)),
     ("health_tick", Text(|cli| &mut cli.health_tick)),

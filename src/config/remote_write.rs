@@ -16,6 +16,8 @@ use super::{authorization, forward_proxy, issuer};
 use crate::base::limits::ENDPOINTS_MAX;
 use crate::base::text::is_hidden;
 use crate::base::time::Millis;
+use crate::config::endpoint::lent_paths;
+use crate::config::section::texts;
 use crate::wire::http::rewrite::EndpointPath;
 use crate::wire::http::url::{Url, UrlFault, redacted};
 
@@ -34,6 +36,7 @@ const KEYS: &[&str] = &[
     "queue",
     "out_of_order",
     "retry_rate_limits",
+    "lend_credentials_to",
 ];
 
 /// Error message for a key that would change the data, which only the sending Prometheus can do.
@@ -132,6 +135,8 @@ fn endpoint(
     if wait.is_some() {
         reject_short_timeout(&section.path("remote_timeout"), remote_timeout, faults);
     }
+    let lending = section.path("lend_credentials_to");
+    let lent = section.node("lend_credentials_to").map(|it| texts(it, &lending, faults));
     let tls = endpoint_tls(section, &at, named, faults);
     let retry_rate_limits = section.text("retry_rate_limits", faults);
     let follow_redirects = section.text("follow_redirects", faults);
@@ -151,6 +156,7 @@ fn endpoint(
         ),
         authorization,
         issuer: issuer::from_section(section, named, faults),
+        lent_paths: lent_paths(&lending, &lent.unwrap_or_default(), faults),
         proxies: forward_proxy::from_section(section, faults),
         headers,
         remote_timeout,

@@ -42,6 +42,7 @@ use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::wire::http::answer::RequestMethod;
 use crate::wire::http::head::{Framing, Head, Persistence, Version, header_room, is_worth_parsing};
+use crate::wire::http::loan::Loan;
 use crate::wire::http::reply::{self, Refusal};
 use crate::wire::http::rewrite::{HeadForm, LENGTH_LINE_BYTES_MAX, finish_head};
 use crate::wire::remote_write::announcement::{BodyKind, Intent};
@@ -91,6 +92,8 @@ struct InboundRequest {
     intent: Intent,
     /// The request is forwarded without an election, see [`SourceResolver::lets_pass`].
     is_passing: bool,
+    /// The request goes to an unknown path with an endpoint's credentials, so a 2xx must not show what is there.
+    hides_success: bool,
     /// When the head was parsed, for the request duration histogram.
     began: Nanos,
 }
@@ -409,6 +412,11 @@ impl SourceConn {
             announcement,
             intent,
             is_passing,
+            hides_success: form == HeadForm::Common
+                && config
+                    .direct
+                    .iter()
+                    .any(|id| config.endpoints.of(*id).loan(&head) == Loan::IfRemoteWrite),
             began: self.core.nanos(),
             config,
         };

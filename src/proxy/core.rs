@@ -58,6 +58,7 @@ use crate::upstream::endpoint::{Endpoints, LastError, LogRateLimit, SendContext}
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Head, HeadError};
+use crate::wire::http::loan::Loan;
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::{HeadForm, Route, RouteId};
 use crate::wire::remote_write::encoding;
@@ -569,6 +570,7 @@ impl CoreSettings {
             }
             None => self.first,
         };
+        let route = route.filter(|(id, _)| self.endpoints.of(*id).loan(head) == Loan::Granted);
         route.map_or(HeadForm::Common, |(_, route)| HeadForm::Own(route))
     }
 

@@ -252,6 +252,7 @@ pub fn refusal_for_send_error(error: SendError) -> Refusal {
         SendError::Unreadable => Refusal::EndpointUnreadable,
         SendError::TimedOut(_) => Refusal::EndpointTimedOut,
         SendError::NotLeading => Refusal::NoLeader,
+        SendError::NotLent => Refusal::NotLent,
         SendError::Redirected => Refusal::EndpointRedirects,
         SendError::Head(error) => Refusal::Head(error),
         SendError::NotConvertible => Refusal::EndpointTakesVersion1,
@@ -384,6 +385,7 @@ impl EndpointResult {
             Ok(Some((conn, answer))) => {
                 AnswerSeverity::Answered(exchange::write_status(conn, answer))
             }
+            Err(Refusal::NotLent) => AnswerSeverity::Answered(WriteStatus::Denied),
             // These errors are permanent. As `Unanswered`, the ledger would retry them forever.
             Err(Refusal::QueueTooSmall | Refusal::Head(_) | Refusal::EndpointTakesVersion1) => {
                 AnswerSeverity::Answered(WriteStatus::Rejected)

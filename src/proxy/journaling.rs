@@ -308,7 +308,8 @@ async fn post(
     let token = core.relay_token(&core.journal.token, |node| Some(RelayToken::for_copies(node)));
     let head = Some(Arc::new(copies_head(&token.ok_or("there is no relay token")?, bytes.len())));
     let (range, method) = (0..bytes.len(), RequestMethod::Other);
-    let outgoing = OutgoingRequest { head, bytes: Arc::new(bytes), range, method };
+    let outgoing =
+        OutgoingRequest { head, ..OutgoingRequest::whole(Arc::new(bytes), range, method) };
     let config = core.config();
     let context = core.send_context(&config);
     let sent = exchange::relay(&context, slot, (to, COPIES_CONNECTION), outgoing).await;

@@ -160,6 +160,7 @@ impl EndpointRegistry {
             retries_rate_limits: setting.retries_rate_limits,
             route: Arc::new(setting.route(&config.instance_id)),
             credentials,
+            loan_rules: setting.loan_rules(),
             way_out,
             addresses: addresses.map_err(StartError::Thread)?,
             tls,

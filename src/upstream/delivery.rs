@@ -30,6 +30,7 @@ use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::redirect;
 use crate::wire::http::answer::{self, AnswerHead, RequestMethod, WriteStatus, has_written_counts};
 use crate::wire::http::forward_proxy::WayOut;
+use crate::wire::http::redirect::CredentialPolicy;
 use crate::wire::http::rewrite::HeadForm;
 use crate::wire::remote_write::converted::ConvertedHistograms;
 use crate::wire::remote_write::encoding::Encoding;
@@ -329,8 +330,11 @@ impl Recipient<'_> {
                 let (bytes, range) = request.bytes();
                 OutgoingRequest::whole(bytes, range, RequestMethod::Other)
             }
-            HeadForm::Common => OutgoingRequest::with_head_of(&self.endpoint().route, request)
-                .map_err(SendError::Head)?,
+            HeadForm::Common => {
+                let is_well_formed = || request.is_well_formed(self.context.decoded_bytes_max);
+                let (head, credentials) = self.head_for(request.head(), is_well_formed)?;
+                OutgoingRequest { credentials, ..OutgoingRequest::with_body_of(head, request) }
+            }
         };
         self.send_write(outgoing).await
     }
@@ -367,11 +371,12 @@ impl Recipient<'_> {
     pub async fn send_once(self, outgoing: &OutgoingRequest) -> SendResult {
         let Endpoint { config_version, credentials, way_out, .. } = self.endpoint();
         let destination = Destination::Endpoint(self.id, *config_version);
+        let credentials =
+            credentials.as_ref().filter(|_| outgoing.credentials == CredentialPolicy::Kept);
         if credentials.is_none() && !matches!(way_out, WayOut::Plain(_)) {
             return exchange::send_to(self, destination, outgoing).await;
         }
-        let hop =
-            Hop { destination, credentials: credentials.as_ref(), proxy: way_out.plain_proxy() };
+        let hop = Hop { destination, credentials, proxy: way_out.plain_proxy() };
         // Boxed to keep the future of the common case small.
         Box::pin(hop.send(self, outgoing)).await
     }

@@ -24,6 +24,8 @@ use crate::upstream::known_sources::KnownSources;
 use crate::upstream::loss_list::{Loss, LossCause, LossList};
 use crate::upstream::redirect_servers::Redirects;
 use crate::wire::http::forward_proxy::WayOut;
+use crate::wire::http::head::Head;
+use crate::wire::http::loan::{Loan, LoanRules};
 use crate::wire::http::rewrite::Route;
 use crate::wire::remote_write::converted::ConvertedHistograms;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -43,6 +45,8 @@ pub struct Endpoint {
     pub route: Arc<Route>,
     /// Supplies credentials that an issuer renews, such as OAuth tokens, if any are configured.
     pub credentials: Option<CredentialRenewer>,
+    /// `None` if the endpoint has no credentials, or its URL sets the whole path.
+    pub loan_rules: Option<LoanRules>,
     /// Whether the endpoint is reached directly or through an outbound proxy.
     pub way_out: WayOut,
     /// The endpoint's addresses, or its outbound proxy's if it has one.
@@ -62,6 +66,11 @@ impl Endpoint {
     pub fn replaces(&self, name: &str) -> bool {
         self.route.replaces(name)
             || self.credentials.is_some() && name.eq_ignore_ascii_case("authorization")
+    }
+
+    /// Returns whether a request with this head gets the endpoint's own credentials.
+    pub fn loan(&self, head: &Head<'_>) -> Loan {
+        self.loan_rules.as_ref().map_or(Loan::Granted, |it| it.judge(head))
     }
 
     /// Returns whether both endpoints have the same URL, and so the same server, though their other
@@ -108,6 +117,8 @@ pub struct AnswerHistory {
     pub rejection_log_limit: LogRateLimit,
     /// The current run of error responses, of which only the start and the end are logged.
     pub refusals: ErrorStreak,
+    /// The latest request that went without the endpoint's credentials or relabelling, for the status' notes.
+    pub last_remark: LastError,
 }
 
 /// Rate-limits log lines about a loss that may recur with every scrape. Holds the earliest time of
@@ -487,6 +498,7 @@ mod tests {
                 addresses: ResolvedAddresses::start("endpoint", "127.0.0.1", 1, &log)
                     .expect("an address"),
                 credentials: None,
+                loan_rules: None,
                 way_out: WayOut::Direct,
                 tls: None,
                 remote_timeout: Millis(seconds * 1000),

@@ -33,6 +33,7 @@ use crate::wire::http::answer::{
 use crate::wire::http::body::Chunks;
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::head::{HeadError, Persistence};
+use crate::wire::http::redirect::CredentialPolicy;
 use crate::wire::http::rewrite::Route;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -59,6 +60,8 @@ pub enum SendError {
     Head(HeadError),
     /// The endpoint accepts only remote write 1.0, and the 2.0 request can't be decoded.
     NotConvertible,
+    /// The request may not have the endpoint's credentials, and can't go without them.
+    NotLent,
 }
 
 impl SendError {
@@ -74,7 +77,7 @@ impl SendError {
 
     /// Returns whether the request itself is at fault, so that a retry can't help.
     pub fn is_final(self) -> bool {
-        matches!(self, SendError::Head(_) | SendError::NotConvertible)
+        matches!(self, SendError::Head(_) | SendError::NotLent | SendError::NotConvertible)
     }
 }
 
@@ -89,6 +92,9 @@ impl fmt::Display for SendError {
             SendError::Unreadable => f.write_str("answers something that is not HTTP"),
             SendError::TimedOut(error) => write!(f, "does not answer in time: {error}"),
             SendError::NotLeading => f.write_str("was not asked, as this node has lost the lead"),
+            SendError::NotLent => {
+                f.write_str("has a client certificate, which goes with writes only")
+            }
             SendError::Redirected => f.write_str("redirects, which is not followed"),
             SendError::Head(error) => write!(f, "can't be given the request's head ({error:?})"),
             SendError::NotConvertible => f.write_str(
@@ -112,6 +118,8 @@ pub struct OutgoingRequest {
     /// The part of `bytes` to send: head and body, or only the body if `head` is set.
     pub range: Range<usize>,
     pub method: RequestMethod,
+    /// Whether the endpoint's renewable credentials are added.
+    pub credentials: CredentialPolicy,
 }
 
 impl OutgoingRequest {
@@ -121,7 +129,7 @@ impl OutgoingRequest {
         range: Range<usize>,
         method: RequestMethod,
     ) -> OutgoingRequest {
-        OutgoingRequest { head: None, bytes, range, method }
+        OutgoingRequest { head: None, bytes, range, method, credentials: CredentialPolicy::Kept }
     }
 
     /// Creates a remote write request with a head for `route`. The body is shared, not copied.
@@ -136,7 +144,10 @@ impl OutgoingRequest {
     pub fn with_body_of(head: Vec<u8>, request: &WriteRequest) -> OutgoingRequest {
         let (bytes, whole) = request.bytes();
         let range = whole.end - request.body().len()..whole.end;
-        OutgoingRequest { head: Some(Arc::new(head)), bytes, range, method: RequestMethod::Other }
+        OutgoingRequest {
+            head: Some(Arc::new(head)),
+            ..OutgoingRequest::whole(bytes, range, RequestMethod::Other)
+        }
     }
 
     /// Returns the head, whether it is separate or part of `bytes`.
@@ -233,6 +244,7 @@ fn answer_class(result: &SendResult) -> Option<AnswerClass> {
             | SendError::NoCredentials
             | SendError::Redirected
             | SendError::Head(_)
+            | SendError::NotLent
             | SendError::NotConvertible,
         ) => None,
     }
@@ -360,6 +372,7 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
             | SendError::NoCredentials
             | SendError::Redirected
             | SendError::Head(_)
+            | SendError::NotLent
             | SendError::NotConvertible,
         ) => {}
         None => context.log.info(&format!("endpoint answers again ({place})")),
@@ -549,7 +562,7 @@ async fn write_and_read(
     now: Millis,
 ) -> Result<usize, SendError> {
     let timeout = context.remote_timeout(conn.destination);
-    let OutgoingRequest { head, bytes, range, method } = outgoing;
+    let OutgoingRequest { head, bytes, range, method, .. } = outgoing;
     let answer_timeout = match conn.destination {
         Destination::Endpoint(..) | Destination::Redirected(..) => timeout,
         // Wait longer than the other node can take: it may wait for a leader, and then spend one

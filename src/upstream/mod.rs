@@ -18,6 +18,7 @@ pub mod endpoint;
 pub mod exchange;
 pub mod hop;
 pub mod known_sources;
+mod lending;
 pub mod loss_list;
 pub mod net_error;
 pub mod redelivery;

@@ -78,8 +78,10 @@ pub(super) async fn follow(
         let destination = Destination::Redirected(id, endpoint.config_version, server.number);
         let redirected = redirected_head(head, &url, credentials, &endpoint.route.added);
         let outgoing = outgoing.with_other_head(redirected);
-        let credentials =
-            endpoint.credentials.as_ref().filter(|_| credentials == CredentialPolicy::Kept);
+        let credentials = endpoint
+            .credentials
+            .as_ref()
+            .filter(|_| [credentials, outgoing.credentials] == [CredentialPolicy::Kept; 2]);
         let hop = Hop { destination, credentials, proxy: server.way_out.plain_proxy() };
         (conn, answer) = hop.send(to, &outgoing).await?;
         if answer.status < 300 {

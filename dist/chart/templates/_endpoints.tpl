@@ -28,7 +28,7 @@ here, and not in the pod.
 {{- $proxy := "proxy_url no_proxy proxy_from_environment proxy_connect_header" -}}
 {{- $of_sender := "queue_config metadata_config protobuf_message send_exemplars send_native_histograms failed_request_logging round_robin_dns" -}}
 {{- $sections := dict
-  "stanza" (print "url name headers basic_auth authorization bearer_token bearer_token_file tls_config follow_redirects remote_timeout enable_http2 delivery queue out_of_order retry_rate_limits sigv4 oauth2 azuread " $proxy " " $of_sender)
+  "stanza" (print "url name headers basic_auth authorization bearer_token bearer_token_file tls_config follow_redirects remote_timeout enable_http2 delivery queue out_of_order retry_rate_limits lend_credentials_to sigv4 oauth2 azuread " $proxy " " $of_sender)
   "basic_auth" "username username_file password password_file"
   "authorization" "type credentials credentials_file"
   "tls_config" "ca_file cert_file key_file server_name insecure_skip_verify min_version max_version"

@@ -77,10 +77,15 @@ impl SourceConn {
     pub(super) async fn answer_forwarded(
         &mut self,
         (request, write): (&InboundRequest, &WriteRequest),
-        answer: Option<(UpstreamConn, AnswerHead)>,
+        mut answer: Option<(UpstreamConn, AnswerHead)>,
         counts: Option<Counts>,
     ) -> Result<Persistence, RequestError> {
         let body_bytes = write.body().len();
+        if let Some((upstream, head)) =
+            answer.take_if(|(_, it)| request.hides_success && it.status < 300)
+        {
+            exchange::discard(&self.core.send_context(&request.config), upstream, &head);
+        }
         let Some((upstream, answer)) = answer else {
             self.count(Counter::Forwarded, Counter::ForwardedBytes, body_bytes);
             return self.answer_write((request, write), counts, RequestOutcome::Forwarded).await;

@@ -22,6 +22,7 @@ use crate::upstream::exchange::{
 };
 use crate::upstream::loss_list::{Loss, LossCause};
 use crate::wire::http::head::{Framing, Persistence};
+use crate::wire::http::redirect::CredentialPolicy;
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::{HeadForm, finish_head};
 use crate::wire::remote_write::announcement::{BodyKind, Intent};
@@ -62,13 +63,13 @@ impl SourceConn {
             return Err(Refusal::UnknownWrite.into());
         }
         let body_bytes = body.bytes;
-        let framing = match request.form {
-            HeadForm::Own(_) => request.framing,
-            // The head was left endpoint-independent in case the request had to be relayed, so
-            // rewrite it for the endpoint now.
+        let head = match request.form {
+            HeadForm::Own(_) => (request.framing, CredentialPolicy::Kept),
+            // The head was left endpoint-independent in case the request had to be relayed, or may
+            // not have the endpoint's credentials.
             HeadForm::Common => self.write_own_head(request, body_bytes, first)?,
         };
-        let (sent, lent) = self.send(request, framing, body, first).await;
+        let (sent, lent) = self.send(request, head, body, first).await;
         self.take_back(lent);
         let (upstream, answer) = sent.map_err(refusal_for_send_error)?;
         if request.intent == Intent::Metrics
@@ -154,7 +155,8 @@ impl SourceConn {
         endpoint: EndpointId,
     ) -> Result<Persistence, RequestError> {
         let body_bytes = body.bytes;
-        let (sent, lent) = self.send(request, request.framing, body, endpoint).await;
+        let (sent, lent) =
+            self.send(request, (request.framing, CredentialPolicy::Kept), body, endpoint).await;
         let core = self.core.clone();
         let sent = match sent {
             Ok((upstream, answer)) if !Delivery::is_unfinished(protocol, &upstream, &answer) => {
@@ -203,13 +205,16 @@ impl SourceConn {
         request: &InboundRequest,
         body_bytes: usize,
         to: EndpointId,
-    ) -> Result<Framing, RequestError> {
+    ) -> Result<(Framing, CredentialPolicy), RequestError> {
         if request.framing == Framing::Chunked {
             finish_head(body_bytes, &mut self.endpoint_head);
         }
-        let own = request.config.endpoints.of(to).route.head_for_endpoint(&self.endpoint_head);
-        self.endpoint_head = own.map_err(Refusal::Head)?;
-        Ok(Framing::Length(body_bytes as u64))
+        let context = self.core.send_context(&request.config);
+        let to = Recipient { context: &context, slot: &self.slot, id: to, may_send: &|| true };
+        let (own, credentials) =
+            to.head_for(&self.endpoint_head, || false).map_err(refusal_for_send_error)?;
+        self.endpoint_head = own;
+        Ok((Framing::Length(body_bytes as u64), credentials))
     }
 
     /// Sends the request to endpoint `id` from the buffer that it was read into. Pass the returned
@@ -217,11 +222,12 @@ impl SourceConn {
     async fn send(
         &mut self,
         request: &InboundRequest,
-        framing: Framing,
+        (framing, credentials): (Framing, CredentialPolicy),
         body: ReceivedBody,
         id: EndpointId,
     ) -> (SendResult, LentBuffer) {
         let (outgoing, lent) = self.lend(request, framing, body);
+        let outgoing = OutgoingRequest { credentials, ..outgoing };
         let _in_flight = (!request.is_passing).then(|| self.resolver.in_flight());
         let may_send = || request.is_passing || self.resolver.group().may_send(|| self.core.now());
         let context = self.core.send_context(&request.config);
@@ -262,7 +268,8 @@ impl SourceConn {
             None => (Some(Arc::new(std::mem::take(&mut self.endpoint_head))), start..end),
         };
         let (spare, bytes) = (buffer[end..].to_vec(), Arc::new(buffer));
-        let outgoing = OutgoingRequest { head, bytes, range, method: request.method };
+        let outgoing =
+            OutgoingRequest { head, ..OutgoingRequest::whole(bytes, range, request.method) };
         (outgoing.clone(), LentBuffer { outgoing, spare, is_read_buffer, _share: body.share })
     }
 

@@ -163,7 +163,8 @@ impl SourceConn {
             }
             let head = Some(Arc::new(relayed_head(&head, request, token, Encoding::Snappy)));
             let (bytes, range) = (Arc::new(self.content(body).to_vec()), 0..body.bytes);
-            let outgoing = OutgoingRequest { head, bytes, range, method: request.method };
+            let outgoing =
+                OutgoingRequest { head, ..OutgoingRequest::whole(bytes, range, request.method) };
             return Ok((outgoing, Encoding::Snappy));
         };
         let write = match self.resolver.leaves_labels_to_leader() {

@@ -24,6 +24,8 @@ pub enum Refusal {
     BodyMalformed,
     /// Name and password are missing or wrong.
     Unauthorized,
+    /// The request is no write, and would go with the endpoint's client certificate.
+    NotLent,
     /// Too many passwords wait to be checked.
     PasswordChecksBusy,
     /// The name of a group, source or tenant is too long to be stored.
@@ -117,6 +119,7 @@ impl Refusal {
             Refusal::BodyTooLarge => (413, "the body is larger than --max-body"),
             Refusal::BodyMalformed => (400, "the body is neither a snappy block nor a zstd frame"),
             Refusal::Unauthorized => (401, "a name and a password are needed, and right ones"),
+            Refusal::NotLent => (403, "the endpoint's client certificate goes with writes only"),
             Refusal::PasswordChecksBusy => (503, "too many passwords are being checked"),
             Refusal::NameTooLong => (400, "group, source or tenant has too long a name"),
             Refusal::RemoteWriteOnly => (415, "only remote write in snappy or zstd can be queued"),
@@ -166,7 +169,7 @@ impl Refusal {
             // Only other nodes get these.
             Refusal::NotLeader | Refusal::CopiesUnreadable => false,
             // The loss is listed for its endpoint.
-            Refusal::EndpointTakesVersion1 => false,
+            Refusal::NotLent | Refusal::EndpointTakesVersion1 => false,
             _ => self.status().0 < 500,
         }
     }
@@ -214,6 +217,7 @@ impl Refusal {
             | Refusal::NotLeader
             | Refusal::HoldDirFailed
             | Refusal::CopiesUnreadable
+            | Refusal::NotLent
             | Refusal::HoldFull => Persistence::KeepAlive,
         }
     }
@@ -328,6 +332,7 @@ fn reason_phrase(status: u16) -> &'static str {
     match status {
         400 => "Bad Request",
         401 => "Unauthorized",
+        403 => "Forbidden",
         413 => "Content Too Large",
         414 => "URI Too Long",
         415 => "Unsupported Media Type",

@@ -12,6 +12,7 @@ use twox_hash::XxHash3_128;
 use super::converted::{ConvertedHistograms, TenantHistograms};
 use super::encoding::{self, Decoder, Encoding};
 use super::error::BodyError;
+use super::labels::each_series;
 use super::protocol::Protocol;
 use super::replica_labels::ReplicaLabels;
 use super::snappy;
@@ -253,6 +254,14 @@ impl WriteRequest {
         let items @ 2.. = message.items()? else { return Ok(None) };
         let half = |items| self.with_message(&message.part(items)?);
         Ok(Some([half(0..items / 2)?, half(items / 2..items)?]))
+    }
+
+    /// Returns whether the body is remote write, as far as the limit lets it be read.
+    pub fn is_well_formed(&self, decoded_bytes_max: usize) -> bool {
+        match encoding::decode(self.body(), decoded_bytes_max) {
+            Ok(message) => each_series(self.protocol, &message, |_, _| {}).is_ok(),
+            Err(_) => !Decoder::default().is_malformed(self.body(), decoded_bytes_max),
+        }
     }
 
     pub fn encoding(&self) -> Encoding {

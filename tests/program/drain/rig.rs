@@ -239,6 +239,7 @@ fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
         remote_timeout: setting.remote_timeout,
         history: AnswerHistory::default(),
         credentials: None,
+        loan_rules: None,
         way_out: Default::default(),
         redirects: Redirects::default(),
         last_error: LastError::default(),

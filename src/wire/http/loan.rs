@@ -1,0 +1,86 @@
+//! The paths to which an endpoint lends its credentials, and a request's head without them.
+
+use crate::wire::http::head::{Head, target_path};
+use crate::wire::http::rewrite::{AddedHeaders, Route, TargetMapping};
+use crate::wire::http::storage_path::{PathKind, readings};
+
+/// Parts of the names of parameters that carry a credential.
+const SECRET_WORDS: [&str; 8] = ["auth", "cred", "key", "pass", "secret", "sig", "token", "user"];
+/// Parts of the names of headers that choose a tenant.
+const TENANT_WORDS: [&str; 4] = ["orgid", "tenant", "accountid", "projectid"];
+
+/// The rules of an endpoint that has credentials, and leaves the path to its senders.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoanRules {
+    /// The path of the endpoint's URL.
+    pub prefix: Vec<u8>,
+    /// `lend_credentials_to`: senders' paths, or their beginnings before a `*`.
+    pub further_paths: Vec<String>,
+    /// A client certificate belongs to the connection, and can't be left out for one request.
+    pub has_client_certificate: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loan {
+    Granted,
+    /// The path is unknown. Well-formed remote write gets the credentials, but its sender no body of a 2xx.
+    IfRemoteWrite,
+    Denied,
+}
+
+impl LoanRules {
+    pub fn judge(&self, head: &Head<'_>) -> Loan {
+        let path = target_path(head.target);
+        match PathKind::of(&self.prefix, path) {
+            PathKind::Write if ["POST", "PUT"].contains(&head.method) => Loan::Granted,
+            _ if self.names(path) => Loan::Granted,
+            PathKind::Unknown => Loan::IfRemoteWrite,
+            PathKind::Write | PathKind::Guarded => Loan::Denied,
+        }
+    }
+
+    fn names(&self, path: &[u8]) -> bool {
+        self.further_paths.iter().any(|named| {
+            let is_named = |path: &String| match named.strip_suffix('*') {
+                Some(start) => format!("{path}/").starts_with(start),
+                None => path == named.trim_end_matches('/'),
+            };
+            readings(path).is_some_and(|both| both.iter().all(is_named))
+        })
+    }
+}
+
+/// Returns whether a `name=value` of an endpoint's URL looks like a credential. Influx calls them `u` and `p`.
+pub fn is_secret_parameter(pair: &[u8]) -> bool {
+    let name = lowercase_before(b'=', pair);
+    ["u", "p"].contains(&&*name) || SECRET_WORDS.iter().any(|it| name.contains(it))
+}
+
+/// Writes a head for an endpoint, without its authorization, headers and secret parameters. If the endpoint
+/// sets a tenant, the sender must not choose another in its place.
+pub fn head_without_credentials(route: &Route, head: &Head<'_>) -> Vec<u8> {
+    let parameters =
+        route.target.query.split(|it| *it == b'&').filter(|it| !is_secret_parameter(it));
+    let target = TargetMapping {
+        path: route.target.path.clone(),
+        query: Vec::from_iter(parameters).join(&b'&'),
+    };
+    let mut whole = Vec::new();
+    Route { target, authorization: None, added: AddedHeaders::default(), ..route.clone() }
+        .append_head(head, &mut whole);
+    let chooses_tenant = |line: &[u8]| {
+        let name = lowercase_before(b':', line);
+        route.added.replaces(&name) && TENANT_WORDS.iter().any(|it| name.contains(it))
+    };
+    whole
+        .split_inclusive(|it| *it == b'\n')
+        .filter(|it| !chooses_tenant(it))
+        .flatten()
+        .copied()
+        .collect()
+}
+
+fn lowercase_before(separator: u8, text: &[u8]) -> String {
+    String::from_utf8_lossy(text.split(|it| *it == separator).next().unwrap_or_default())
+        .to_ascii_lowercase()
+}
