@@ -191,7 +191,8 @@ fn a_password_is_shown_nowhere() {
     };
     assert!(!format!("{cli:?}").contains("geheim"));
     let config = Config::from_cli(&cli).expect("it is good");
-    let secret = config.endpoints[0].authorization.clone().expect("there is one");
+    let secret =
+        config.endpoints[0].authorization.as_ref().map(|it| it.value()).expect("there is one");
     assert_eq!(secret.0, "Basic bWU6Z2VoZWlt");
     assert!(!format!("{config:?}").contains("bWU6Z2VoZWlt"));
     assert_eq!(config.warnings.len(), 1);
@@ -209,7 +210,8 @@ fn a_password_may_be_saved_by_powershell() {
         remote_password_file: Some(path.display().to_string()),
         ..Cli::default()
     });
-    let secret = config.expect("it is good").endpoints[0].authorization.clone();
+    let secret =
+        config.expect("it is good").endpoints[0].authorization.as_ref().map(|it| it.value());
     assert_eq!(secret, Some(Secret("Basic bWU6Z2VoZWlt".into())));
 }
 
@@ -300,6 +302,7 @@ fn tls_is_set_up_as_in_a_tls_config() {
     let config = config.expect("all of it is good");
     let path = |name| file(name).map(PathBuf::from);
     let expected = tls::TlsSetting {
+        inline: Default::default(),
         ca_file: path("certificate"),
         cert_file: path("certificate"),
         key_file: path("key"),

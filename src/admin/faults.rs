@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use crate::admin::state::{AdminState, EndpointQueue, GroupsByName, core_tick_age, describe_group};
 use crate::admin::{completeness, discards, flow, group_faults, losses, waiting};
-use crate::base::limits::{CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND_AFTER};
+use crate::base::limits::{
+    CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND_AFTER, REFUSALS_REPORTED_AFTER,
+};
 use crate::base::text::plain;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
@@ -261,8 +263,14 @@ impl AdminState {
         let last_error = last_error.filter(|message| all.iter().all(|it| it.message != *message));
         let of_issuer =
             endpoint.credentials.as_ref().and_then(|it| it.last_error(self.clock.now()));
+        // A certificate and its key may be replaced some seconds apart.
+        let of_files = endpoint
+            .secret_files
+            .fault()
+            .filter(|it| self.clock.now().since(it.0) >= REFUSALS_REPORTED_AFTER);
         let texts = of_issuer
             .into_iter()
+            .chain(of_files.map(|it| format!("keeps its old secrets: {}", it.1)))
             .chain(last_error)
             .map(|message| format!("endpoint '{name}' {message}"));
         let texts = texts.chain(all.iter().map(|it| waiting::sentence(self, name, it)));

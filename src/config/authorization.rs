@@ -5,6 +5,7 @@ use super::named_files::{NamedFiles, read_password};
 use super::section::{RefusedKey, Section};
 use crate::base::secret::Secret;
 use crate::cli::Cli;
+use crate::credentials::secret_source::HeaderSource;
 use crate::http_client::basic_auth;
 
 /// Prometheus' keys under `basic_auth` that are not supported, with their error messages.
@@ -19,7 +20,7 @@ const REFUSED_OTHER: &[RefusedKey] =
 const BEARER_KEYS: [&str; 2] = ["bearer_token", "bearer_token_file"];
 
 /// Returns the `Authorization` value for `--remote-user` and its password.
-pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<Secret> {
+pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<HeaderSource> {
     let password = match (&cli.remote_password, &cli.remote_password_file) {
         (Some(_), Some(_)) => {
             faults.add("--remote-password", "excludes --remote-password-file: give one of them");
@@ -32,7 +33,7 @@ pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<Secret> {
                      use --remote-password-file",
                 );
             }
-            Some(password.0.clone())
+            Some(password.0.as_str().into())
         }
         (None, Some(file)) => Some(read_password("--remote-password-file", file, faults)?),
         (None, None) => None,
@@ -51,7 +52,9 @@ pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<Secret> {
             faults.add("--remote-user", COLON);
             None
         }
-        (Some(user), password) => Some(Secret(basic_auth(user, &password.unwrap_or_default()))),
+        (Some(user), password) => {
+            Some(HeaderSource::Basic([user.as_str().into(), password.unwrap_or("".into())]))
+        }
     }
 }
 
@@ -61,7 +64,7 @@ pub fn from_section(
     section: &Section<'_>,
     named: &NamedFiles,
     faults: &mut Faults,
-) -> Option<Secret> {
+) -> Option<HeaderSource> {
     let basic = section.section("basic_auth", faults);
     let basic = basic.map(|basic| of_basic_auth(&basic, named, faults));
     let other = section.section("authorization", faults);
@@ -83,16 +86,20 @@ fn of_bearer_token(
     key: &str,
     named: &NamedFiles,
     faults: &mut Faults,
-) -> Option<Secret> {
+) -> Option<HeaderSource> {
     let token = named.secret(section, BEARER_KEYS, faults)?;
-    if !super::headers::is_value(&token.0) {
+    if !super::headers::is_value(token.text()) {
         section.fault(key, "holds what a header can't carry", faults);
     }
-    Some(Secret(format!("Bearer {}", token.0)))
+    Some(HeaderSource::Prefixed("Bearer ".into(), [token]))
 }
 
 /// Returns the `Authorization` value for a `basic_auth` section.
-fn of_basic_auth(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Option<Secret> {
+fn of_basic_auth(
+    section: &Section<'_>,
+    named: &NamedFiles,
+    faults: &mut Faults,
+) -> Option<HeaderSource> {
     section.reject_unknown_keys(
         &["username", "username_file", "password", "password_file"],
         REFUSED_BASIC,
@@ -102,11 +109,11 @@ fn of_basic_auth(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults)
     if section.node("username").is_none() && section.node("username_file").is_none() {
         section.fault("username", "is missing", faults);
     }
-    let user = named.secret(section, ["username", "username_file"], faults)?.0;
-    if user.contains(':') {
+    let user = named.secret(section, ["username", "username_file"], faults)?;
+    if user.text().contains(':') {
         section.fault("username", COLON, faults);
     }
-    Some(Secret(basic_auth(&user, &password.map(|password| password.0).unwrap_or_default())))
+    Some(HeaderSource::Basic([user, password.unwrap_or("".into())]))
 }
 
 /// Returns the `Authorization` value for an `authorization` section.
@@ -114,7 +121,7 @@ fn of_authorization(
     section: &Section<'_>,
     named: &NamedFiles,
     faults: &mut Faults,
-) -> Option<Secret> {
+) -> Option<HeaderSource> {
     section.reject_unknown_keys(
         &["type", "credentials", "credentials_file"],
         REFUSED_OTHER,
@@ -136,11 +143,11 @@ fn of_authorization(
     }
     let key = if is_missing[0] { "credentials_file" } else { "credentials" };
     let credentials = named.secret(section, ["credentials", "credentials_file"], faults)?;
-    if !super::headers::is_value(&credentials.0) {
+    if !super::headers::is_value(credentials.text()) {
         // The value is a secret, so the fault does not show it.
         section.fault(key, "is empty, or holds what a header can't carry", faults);
     }
-    Some(Secret(format!("{kind} {}", credentials.0)))
+    Some(HeaderSource::Prefixed(format!("{kind} "), [credentials]))
 }
 
 /// Error message for a user name that contains a colon.

@@ -7,6 +7,7 @@ use crate::base::secret::Secret;
 use crate::base::time::Millis;
 use crate::base::word::split_list;
 use crate::config::faults::Faults;
+use crate::credentials::secret_source::HeaderSource;
 use crate::wire::http::forward_proxy::ProxyRules;
 use crate::wire::http::loan::{LoanRules, is_secret_parameter};
 use crate::wire::http::rewrite::{AddedHeaders, EndpointPath, Route, TargetMapping};
@@ -27,14 +28,14 @@ pub struct EndpointSetting {
     pub authority: String,
     /// How the URL's path and query combine with those of a request.
     pub mount: TargetMapping,
-    pub authorization: Option<Secret>,
+    pub authorization: Option<HeaderSource>,
     /// The issuer of credentials that take the place of `authorization`.
     pub issuer: Option<IssuerSetting>,
     /// Paths other than write paths whose requests get the credentials, `lend_credentials_to`.
     pub lent_paths: Vec<String>,
     pub proxies: ProxyRules,
     /// Further headers, which replace the source's own.
-    pub headers: Vec<(String, Secret)>,
+    pub headers: Vec<(String, HeaderSource)>,
     /// `Some` if and only if the URL is https.
     pub tls: Option<TlsSetting>,
     /// TLS after a redirect to https, if the URL itself is not https.
@@ -120,16 +121,25 @@ impl EndpointSetting {
         })
     }
 
+    /// Returns all values of each header that has a value in a file.
+    pub fn headers_with_files(&self) -> Vec<(String, HeaderSource)> {
+        let authorization = self.authorization.clone().map(|it| ("Authorization".to_owned(), it));
+        let all = Vec::from_iter(authorization.iter().chain(&self.headers));
+        let has_file =
+            |name: &str| all.iter().any(|it| it.0 == name && it.1.files().next().is_some());
+        all.iter().filter(|it| has_file(&it.0)).map(|it| (*it).clone()).collect()
+    }
+
     /// Returns how requests are rewritten for this endpoint.
     pub fn route(&self, instance: &str) -> Route {
-        let headers = self.headers.iter();
+        let headers = Vec::from_iter(self.headers.iter().map(|(name, it)| (name, it.value())));
         Route {
             target: self.mount.clone(),
             host: self.authority.clone().into_bytes(),
             instance: instance.as_bytes().to_vec(),
-            authorization: self.authorization.as_ref().map(|it| it.0.clone().into_bytes()),
+            authorization: self.authorization.as_ref().map(|it| it.value().0.into_bytes()),
             added: AddedHeaders::new(
-                headers.map(|(name, value)| (name.as_str(), value.0.as_str())),
+                headers.iter().map(|(name, value)| (name.as_str(), value.0.as_str())),
             ),
         }
     }

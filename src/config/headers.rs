@@ -4,6 +4,7 @@ use super::faults::Faults;
 use super::section::{Section, missing_separator, text};
 use crate::base::limits::ADDED_HEADER_BYTES_MAX;
 use crate::base::secret::Secret;
+use crate::credentials::secret_source::HeaderSource;
 use crate::wire::http::rewrite::{RELAY_TOKEN_HEADER, is_hop_by_hop};
 
 /// Headers that the request needs unchanged, or that have a setting of their own. Prometheus
@@ -28,11 +29,11 @@ const FRAMING: &str = "can't be set: it describes the body that the source sends
 /// Reads an endpoint's `headers`. The length of `credentials` counts towards their size limit.
 pub fn headers(
     section: &Section<'_>,
-    credentials: Option<&Secret>,
+    credentials: Option<&HeaderSource>,
     faults: &mut Faults,
-) -> Vec<(String, Secret)> {
-    let mut found: Vec<(String, Secret)> = Vec::new();
-    let mut bytes = credentials.map_or(0, |secret| secret.0.len());
+) -> Vec<(String, HeaderSource)> {
+    let mut found: Vec<(String, HeaderSource)> = Vec::new();
+    let mut bytes = credentials.map_or(0, |secret| secret.value().0.len());
     let pairs = section.section("headers", faults);
     for (name, node) in pairs.iter().flat_map(|pairs| pairs.pairs()) {
         let path = section.path(&format!("headers.{}", name.text));
@@ -53,7 +54,7 @@ pub fn headers(
             faults.add(&path, "is empty, or holds what a header can't carry");
         }
         bytes += name.text.len() + value.len() + b": \r\n".len();
-        found.push((name.text.clone(), Secret(value)));
+        found.push((name.text.clone(), HeaderSource::plain(value.as_str().into())));
         if bytes > ADDED_HEADER_BYTES_MAX {
             break;
         }

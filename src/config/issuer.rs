@@ -9,7 +9,8 @@ use super::named_files::NamedFiles;
 use super::section::{RefusedKey, Section, text, texts};
 use super::tls::{TlsSetting, tls};
 use crate::base::secret::Secret;
-use crate::credentials::setting::{Aws, Azure, AzureIdentity, ClientSecret, Issuer, OAuth2};
+use crate::credentials::secret_source::{SecretSource, Trimmed};
+use crate::credentials::setting::{Aws, Azure, AzureIdentity, Issuer, OAuth2};
 use crate::wire::http::forward_proxy::ProxyRules;
 use crate::wire::http::url::{Scheme, Url, redacted};
 
@@ -42,6 +43,7 @@ const AZURE_CLOUDS: [(&str, [&str; 2]); 3] = [
     ("AzureChina", ["https://login.chinacloudapi.cn", "https://monitor.azure.cn//.default"]),
     ("AzureGovernment", ["https://login.microsoftonline.us", "https://monitor.azure.us//.default"]),
 ];
+const CLIENT_SECRET: [&str; 2] = ["client_secret", "client_secret_file"];
 const AZURE_TOKEN_FILE: &str = "/var/run/secrets/azure/tokens/azure-identity-token";
 
 /// A credential issuer, with the TLS and proxy settings for reaching it.
@@ -74,7 +76,7 @@ pub fn from_section(
         IssuerSetting { issuer, tls, proxies }
     };
     let aws = endpoint.optional_section("sigv4", faults).map(|section| {
-        let aws = sigv4(&section, faults);
+        let aws = sigv4(&section, named, faults);
         let ca_file = aws.environment.get("AWS_CA_BUNDLE").map(PathBuf::from);
         of_cloud("sigv4", Issuer::Aws(aws), TlsSetting { ca_file, ..TlsSetting::default() }, faults)
     });
@@ -87,26 +89,28 @@ pub fn from_section(
     aws.or(azure).or(oauth2)
 }
 
-fn sigv4(section: &Section<'_>, faults: &mut Faults) -> Aws {
-    let keys = [
-        "region",
-        "access_key",
-        "secret_key",
-        "profile",
-        "role_arn",
-        "external_id",
-        "service_name",
-    ];
-    section.reject_unknown_keys(&[&keys[..], &["use_fips_sts_endpoint"]].concat(), &[], faults);
-    let [region, access_key, secret_key, profile, role_arn, external_id, service] =
+fn sigv4(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Aws {
+    let keys = ["region", "profile", "role_arn", "external_id", "service_name"];
+    let secrets = [["access_key", "access_key_file"], ["secret_key", "secret_key_file"]];
+    let refused = ["session_name", "tags"]
+        .map(|key| (key, "is not supported: the role is assumed without it"));
+    section.reject_unknown_keys(
+        &[&keys[..], secrets.as_flattened(), &["use_fips_sts_endpoint"]].concat(),
+        &refused,
+        faults,
+    );
+    let [region, profile, role_arn, external_id, service] =
         keys.map(|key| section.optional(key, faults));
+    let [access, secret] = secrets.map(|keys| optional_secret(section, keys, named, faults));
+    let has = |key: &str| section.has(key) || section.has(&format!("{key}_file"));
     for [key, needed] in
         [["access_key", "secret_key"], ["secret_key", "access_key"], ["external_id", "role_arn"]]
     {
-        if section.has(key) && !section.has(needed) {
+        if has(key) && !has(needed) {
             section.fault(key, format_args!("needs {needed}"), faults);
         }
     }
+    let access_key = access.as_ref().map(|it| it.text().to_owned());
     for (key, word) in
         [("region", &region), ("access_key", &access_key), ("service_name", &service)]
     {
@@ -116,7 +120,7 @@ fn sigv4(section: &Section<'_>, faults: &mut Faults) -> Aws {
     }
     Aws {
         region,
-        keys: access_key.zip(secret_key.map(Secret)),
+        keys: access.zip(secret),
         profile,
         role_arn,
         external_id: external_id.map(Secret),
@@ -142,28 +146,18 @@ fn oauth2(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Opt
     if section.optional("grant_type", faults).is_some_and(|it| it != "client_credentials") {
         section.fault("grant_type", NO_JWT, faults);
     }
-    let client_id = match section.has("client_id_file") {
-        true => named
-            .secret(section, ["client_id", "client_id_file"], faults)
-            .map(|it| it.0)
-            .unwrap_or_default(),
-        false => section.required("client_id", faults),
-    };
-    let client_secret = match section.optional("client_secret_file", faults) {
-        Some(_) if section.has("client_secret") => {
-            section.fault("client_secret_file", "excludes client_secret: give one of them", faults);
-            None
-        }
-        Some(file) => {
-            let file = named.path(&file);
-            named
-                .read(&file, &section.path("client_secret_file"), faults)
-                .map(|_| ClientSecret::File(file))
-        }
-        None => Some(ClientSecret::Given(Secret(
-            section.optional("client_secret", faults).unwrap_or_default(),
-        ))),
-    };
+    let client_id = required_secret(section, ["client_id", "client_id_file"], named, faults);
+    let client_secret =
+        match section.optional("client_secret_file", faults).map(|it| named.path(&it)) {
+            // The file may be filled after the start.
+            Some(path) if !section.has("client_secret") => {
+                let text = named
+                    .read(&path, &section.path("client_secret_file"), faults)
+                    .unwrap_or_default();
+                SecretSource { file: Some((path, Trimmed::Around)), ..text.trim().into() }
+            }
+            _ => optional_secret(section, CLIENT_SECRET, named, faults).unwrap_or("".into()),
+        };
     let (fields, proxies) =
         (token_fields(section, faults), forward_proxy::from_section(section, faults));
     let tls = section
@@ -182,8 +176,7 @@ fn oauth2(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Opt
             section.fault(&format!("tls_config.{}", fault.key), fault.what, faults);
         }
     }
-    let issuer =
-        Issuer::OAuth2(OAuth2 { client_id, client_secret: client_secret?, token_url, fields });
+    let issuer = Issuer::OAuth2(OAuth2 { client_id, client_secret, token_url, fields });
     Some(IssuerSetting { issuer, tls, proxies })
 }
 
@@ -243,8 +236,12 @@ fn azuread(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Op
     };
     let identity = match kind {
         "oauth" => {
-            own.reject_unknown_keys(&["client_id", "tenant_id", "client_secret"], &[], faults);
-            let secret = Secret(own.required("client_secret", faults));
+            own.reject_unknown_keys(
+                &["client_id", "tenant_id", "client_secret", "client_secret_file"],
+                &[],
+                faults,
+            );
+            let secret = required_secret(&own, CLIENT_SECRET, named, faults);
             AzureIdentity::Application {
                 tenant_id: id("tenant_id", faults),
                 client_id: id("client_id", faults),
@@ -272,4 +269,25 @@ fn azuread(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Op
     let authority = environment.get("AZURE_AUTHORITY_HOST").unwrap_or(authority).to_owned();
     let scope = section.optional("scope", faults).unwrap_or(audience.into());
     Some(Azure { identity, authority, scope, environment })
+}
+
+fn optional_secret(
+    section: &Section<'_>,
+    keys: [&str; 2],
+    named: &NamedFiles,
+    faults: &mut Faults,
+) -> Option<SecretSource> {
+    keys.iter().any(|it| section.has(it)).then(|| named.secret(section, keys, faults))?
+}
+
+fn required_secret(
+    section: &Section<'_>,
+    keys: [&str; 2],
+    named: &NamedFiles,
+    faults: &mut Faults,
+) -> SecretSource {
+    if !keys.iter().any(|it| section.has(it)) {
+        section.fault(keys[0], "is missing", faults);
+    }
+    optional_secret(section, keys, named, faults).unwrap_or("".into())
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::faults::Faults;
 use super::section::Section;
-use crate::base::secret::Secret;
+use crate::credentials::secret_source::{SecretSource, Trimmed};
 use crate::runtime::named_file;
 
 /// A function that reads a text file.
@@ -42,33 +42,45 @@ impl NamedFiles {
         section: &Section<'_>,
         [key, key_file]: [&str; 2],
         faults: &mut Faults,
-    ) -> Option<Secret> {
-        match (section.node(key), section.node(key_file)) {
+    ) -> Option<SecretSource> {
+        // As in Prometheus, an empty value beside the other key is unset.
+        let node =
+            |key, other| section.node(key).filter(|_| section.has(key) || !section.has(other));
+        match (node(key, key_file), node(key_file, key)) {
             (Some(_), Some(_)) => {
                 section.fault(key_file, format_args!("excludes {key}: give one of them"), faults);
                 None
             }
-            (Some(_), None) => section.text(key, faults).map(Secret),
+            (Some(_), None) => section.text(key, faults).as_deref().map(Into::into),
             (None, Some(_)) => {
-                let path = self.path(&section.text(key_file, faults)?);
-                let text = self.read(&path, &section.path(key_file), faults)?;
-                if text.trim().is_empty() {
-                    let what = format!("'{}' is empty", path.display());
-                    section.fault(key_file, what, faults);
-                    return None;
-                }
-                Some(Secret(text.trim().to_owned()))
+                self.secret_in(&section.text(key_file, faults)?, &section.path(key_file), faults)
             }
             (None, None) => None,
         }
     }
+
+    /// Reads the secret in a file that stands at this key.
+    pub fn secret_in(&self, file: &str, key: &str, faults: &mut Faults) -> Option<SecretSource> {
+        let path = self.path(file);
+        let text = self.read(&path, key, faults)?;
+        if text.trim().is_empty() {
+            faults.add(key, format_args!("'{}' is empty", path.display()));
+            return None;
+        }
+        Some(SecretSource { file: Some((path, Trimmed::Around)), ..text.trim().into() })
+    }
 }
 
 /// Reads the password in the file that a flag names, without its line end, or adds a fault.
-pub fn read_password(flag: &str, path: &str, faults: &mut Faults) -> Option<String> {
+pub fn read_password(flag: &str, path: &str, faults: &mut Faults) -> Option<SecretSource> {
     match read_text(path.as_ref()) {
         Ok(text) if text.trim().is_empty() => faults.add(flag, format_args!("'{path}' is empty")),
-        Ok(text) => return Some(text.trim_end_matches(['\r', '\n']).to_owned()),
+        Ok(text) => {
+            return Some(SecretSource {
+                file: Some((path.into(), Trimmed::LineEnd)),
+                ..text.trim_end_matches(['\r', '\n']).into()
+            });
+        }
         Err(error) => faults.add(flag, format_args!("'{path}': {error}")),
     }
     None

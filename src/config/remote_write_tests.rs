@@ -62,9 +62,15 @@ fn everything_that_can_be_written_is_read() {
     let [first, second] = &endpoints[..] else { panic!("two were written") };
     assert_eq!((first.name.as_str(), first.port), ("first", 443));
     assert_eq!(first.remote_timeout, Millis(5000));
-    assert_eq!(first.authorization, Some(Secret("Basic bWU6Z2VoZWlt".into())));
+    assert_eq!(
+        first.authorization.as_ref().map(|it| it.value()),
+        Some(Secret("Basic bWU6Z2VoZWlt".into()))
+    );
     let header = |name: &str, value: &str| (name.to_owned(), Secret(value.to_owned()));
-    assert_eq!(first.headers, [header("X-A", "b"), header("X-N", "5")]);
+    assert_eq!(
+        Vec::from_iter(first.headers.iter().map(|it| (it.0.clone(), it.1.value()))),
+        [header("X-A", "b"), header("X-N", "5")]
+    );
     let tls = first.tls.as_ref().expect("it is https");
     assert_eq!(tls.key_file.as_deref(), Some(Path::new("/etc/highlander/../pem")));
     assert_eq!(tls.server_name.as_deref(), Some("b"));
@@ -81,7 +87,10 @@ fn everything_that_can_be_written_is_read() {
     };
     assert_eq!(first.delivery, Delivery::Queued(queue));
     assert_eq!(first.out_of_order, OutOfOrder::Allowed);
-    assert_eq!(second.authorization, Some(Secret("Token geheim".into())));
+    assert_eq!(
+        second.authorization.as_ref().map(|it| it.value()),
+        Some(Secret("Token geheim".into()))
+    );
     let Delivery::Queued(queue) = &second.delivery else { panic!("it is queued") };
     assert_eq!((queue.sync, queue.on_full), (Sync::Every(Millis(1000)), OnFull::Refuse));
     assert_eq!((queue.backoff_min, queue.backoff_max), (Millis(30), Millis(5000)));
@@ -101,7 +110,7 @@ fn the_folder_of_a_queue_is_its_alone_and_so_is_a_name() {
         |url: &str| format!("- url: http://{url}/w\n  delivery: queued\n  queue:\n    dir: q\n");
     let (_, faults) = read(&format!("{}{}", queued("a"), queued("a")));
     let expected = [
-        "f:5: remote_write[1].name: 'a' is the host of another endpoint too: give it a name",
+        "f:5: remote_write[1].name: 'a' has an entry with the same settings already",
         "f:8: remote_write[1].queue.dir: '/etc/highlander/q' is the folder of another queue too",
     ];
     assert_eq!(faults, expected);

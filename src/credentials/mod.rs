@@ -4,6 +4,8 @@
 //! copy of the HTTP head at each attempt ([`credential`]), so they never reach a queue, the journal
 //! or another node.
 //!
+//! Secrets in files are read again when they change ([`io::watched`]).
+//!
 //! The clouds' SDKs are not used: each brings a second runtime and some hundred crates, for a few requests
 //! whose form has not changed in years.
 
@@ -12,5 +14,6 @@ pub mod credential;
 pub mod denials;
 pub mod io;
 pub mod issued;
+pub mod secret_source;
 pub mod setting;
 pub mod sigv4;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::base::secret::Secret;
+use crate::credentials::secret_source::SecretSource;
 use crate::wire::http::url::Url;
 
 /// The service from which an endpoint's expiring credentials are fetched, with its settings.
@@ -12,6 +13,22 @@ pub enum Issuer {
     Aws(Aws),
     OAuth2(OAuth2),
     Azure(Azure),
+}
+
+impl Issuer {
+    /// Returns the secrets that may lie in files.
+    pub fn secrets(&mut self) -> Vec<&mut SecretSource> {
+        match self {
+            Issuer::Aws(Aws { keys: Some((id, secret)), .. })
+            | Issuer::OAuth2(OAuth2 { client_id: id, client_secret: secret, .. }) => {
+                vec![id, secret]
+            }
+            Issuer::Azure(Azure {
+                identity: AzureIdentity::Application { secret, .. }, ..
+            }) => vec![secret],
+            Issuer::Aws(_) | Issuer::Azure(_) => Vec::new(),
+        }
+    }
 }
 
 /// Variables of the process. An empty one counts as unset.
@@ -34,7 +51,7 @@ impl Environment {
 pub struct Aws {
     pub region: Option<String>,
     /// Access key and secret key.
-    pub keys: Option<(String, Secret)>,
+    pub keys: Option<(SecretSource, SecretSource)>,
     pub profile: Option<String>,
     pub role_arn: Option<String>,
     pub external_id: Option<Secret>,
@@ -46,18 +63,11 @@ pub struct Aws {
 /// An endpoint's `oauth2` settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OAuth2 {
-    pub client_id: String,
-    pub client_secret: ClientSecret,
+    pub client_id: SecretSource,
+    pub client_secret: SecretSource,
     pub token_url: Url,
     /// Form fields of the token request, except the client's ID and secret.
     pub fields: Vec<(String, Secret)>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientSecret {
-    Given(Secret),
-    /// Read anew for each token.
-    File(PathBuf),
 }
 
 /// An endpoint's `azuread` settings.
@@ -75,7 +85,7 @@ pub enum AzureIdentity {
     Application {
         tenant_id: String,
         client_id: String,
-        secret: Secret,
+        secret: SecretSource,
     },
     Workload {
         tenant_id: String,

@@ -183,7 +183,7 @@ fn diff_endpoints(
             continue;
         };
         changes.faults.extend(delivery_restart_reason(was, is));
-        if was != is {
+        if was != is || was.route("") != is.route("") {
             changes.taken.push(format!("endpoint '{name}' changed"));
         } else if is.tls.is_some() {
             changes.taken.push(format!("endpoint '{name}': its TLS files read again"));

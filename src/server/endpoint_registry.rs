@@ -11,15 +11,16 @@ use crate::config::issuer::IssuerSetting;
 use crate::config::queue::Delivery;
 use crate::config::tls::TlsSetting;
 use crate::credentials::io::renewer::CredentialRenewer;
+use crate::credentials::io::watched::{Watched, read_again};
 use crate::proxy::core::{CoreSettings, RelaySettings, RouteTable};
 use crate::queue::io::handle::QueueHandle;
 use crate::runtime::body_budget::LargeBodyBudget;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::resolver::ResolvedAddresses;
-use crate::tls::TlsForHost;
+use crate::tls::{ClientTls, TlsForHost};
 use crate::upstream::conn::{ConfigVersion, EndpointId};
-use crate::upstream::endpoint::{AnswerHistory, Endpoint, Endpoints, LastError};
+use crate::upstream::endpoint::{AnswerHistory, Endpoint, Endpoints, LastError, SecretFiles};
 use crate::upstream::redirect_servers::Redirects;
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::rewrite::Route;
@@ -163,6 +164,8 @@ impl EndpointRegistry {
             loan_rules: setting.loan_rules(),
             way_out,
             addresses: addresses.map_err(StartError::Thread)?,
+            secret_files: secret_files(setting, tls.clone(), (clock, log))
+                .map_err(StartError::Thread)?,
             tls,
             remote_timeout: setting.remote_timeout,
             history: AnswerHistory::default(),
@@ -188,6 +191,31 @@ impl EndpointRegistry {
     }
 }
 
+/// Starts to watch the files of an endpoint's headers and of its TLS.
+fn secret_files(
+    setting: &Setting,
+    client: Option<ClientTls>,
+    context: (Clock, &Log),
+) -> std::io::Result<SecretFiles> {
+    let sources = setting.headers_with_files();
+    let files = sources.iter().flat_map(|(_, it)| it.files()).collect();
+    let first = sources.iter().map(|(name, it)| (name.clone(), it.value())).collect();
+    let read = move || {
+        sources.iter().cloned().map(|(name, it)| Ok((name, it.read(read_again)?))).collect()
+    };
+    let headers = Watched::start(&setting.name, (files, first), read, context)?;
+    let Some((tls, first)) = setting.tls.clone().zip(client) else {
+        return Ok(SecretFiles { headers, tls: None });
+    };
+    let files =
+        [&tls.ca_file, &tls.cert_file, &tls.key_file].into_iter().flatten().cloned().collect();
+    let (make, host) = (tls_for_host(tls), setting.host.clone());
+    Ok(SecretFiles {
+        headers,
+        tls: Watched::start(&setting.name, (files, first), move || make(&host), context)?,
+    })
+}
+
 fn redirects(setting: &Setting) -> Redirects {
     if !setting.follow_redirects {
         return Redirects::default();
@@ -211,7 +239,7 @@ fn tls_for_host(tls: TlsSetting) -> TlsForHost {
 /// changed.
 fn is_same(was: &Setting, now: &Setting) -> bool {
     let sent = |it: &Setting| Setting { delivery: Delivery::Direct, ..it.clone() };
-    now.tls.is_none() && sent(was) == sent(now)
+    now.tls.is_none() && sent(was) == sent(now) && was.route("") == now.route("")
 }
 
 /// Returns the most bytes by which rewriting for an endpoint can lengthen a request's head. If a

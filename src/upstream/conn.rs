@@ -70,6 +70,8 @@ pub struct UpstreamConn {
     pub writer: UpstreamWriter,
     /// The last request was written completely.
     pub wrote_all: bool,
+    /// When the TLS files that the handshake has used had last changed.
+    pub tls_since: Millis,
 }
 
 /// The reading side. At most one read is under way at a time.
@@ -148,6 +150,7 @@ impl UpstreamConn {
             reader,
             writer: UpstreamWriter { half, mode },
             wrote_all: true,
+            tls_since: Millis(0),
         }
     }
 

@@ -18,6 +18,7 @@ use crate::base::limits::RETRY_AFTER_MAX;
 use crate::base::source_key::SourceKey;
 use crate::base::text::counted;
 use crate::base::time::Millis;
+use crate::credentials::credential::hide;
 use crate::runtime::metrics::{AnswerClass, Counter};
 use crate::upstream::conn::{Destination, UpstreamConn};
 use crate::upstream::endpoint::{Endpoint, Recipient};
@@ -27,7 +28,7 @@ use crate::upstream::exchange::{
 };
 use crate::upstream::hop::Hop;
 use crate::upstream::loss_list::{Loss, LossCause};
-use crate::upstream::redirect;
+use crate::upstream::{redirect, renewal};
 use crate::wire::http::answer::{self, AnswerHead, RequestMethod, WriteStatus, has_written_counts};
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::redirect::CredentialPolicy;
@@ -360,6 +361,20 @@ impl Recipient<'_> {
         }
         if answer.status >= 400 || exchange::is_doubtful_success(&conn, &answer) {
             Box::pin(await_error_message(self.context, self.slot, &mut conn, &answer)).await;
+            // The response goes to the sender, the log and the status, and may quote our own secret.
+            if let Some(own) = self
+                .endpoint()
+                .route
+                .authorization
+                .as_ref()
+                .filter(|_| matches!(answer.status, 401 | 403))
+            {
+                let own = String::from_utf8_lossy(own);
+                hide(
+                    own.rsplit(' ').next().unwrap_or_default(),
+                    &mut conn.reader.bytes[answer.bytes..],
+                );
+            }
         }
         if write_status(&conn, &answer) != WriteStatus::Taken {
             self.endpoint().last_error.note(self.context.now(), || error_message(&conn, &answer));
@@ -369,15 +384,16 @@ impl Recipient<'_> {
 
     /// Sends any request and waits for the head of its response, which may be a redirect.
     pub async fn send_once(self, outgoing: &OutgoingRequest) -> SendResult {
-        let Endpoint { config_version, credentials, way_out, .. } = self.endpoint();
+        let Endpoint { config_version, credentials, way_out, secret_files, .. } = self.endpoint();
         let destination = Destination::Endpoint(self.id, *config_version);
         let credentials =
             credentials.as_ref().filter(|_| outgoing.credentials == CredentialPolicy::Kept);
-        if credentials.is_none() && !matches!(way_out, WayOut::Plain(_)) {
+        if credentials.is_none() && secret_files.is_empty() && !matches!(way_out, WayOut::Plain(_))
+        {
             return exchange::send_to(self, destination, outgoing).await;
         }
         let hop = Hop { destination, credentials, proxy: way_out.plain_proxy() };
         // Boxed to keep the future of the common case small.
-        Box::pin(hop.send(self, outgoing)).await
+        Box::pin(renewal::send(self, hop, outgoing)).await
     }
 }

@@ -9,9 +9,11 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwapOption;
 
 use crate::base::limits::{ERROR_SHOWN_FOR, UNSUPPORTED_FORMAT_REMEMBERED, WAITING_REQUESTS_MAX};
+use crate::base::secret::Secret;
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::credentials::io::renewer::CredentialRenewer;
+use crate::credentials::io::watched::Watched;
 use crate::runtime::clock::{BusyOrIdleWait, Clock, DeadlineSlot};
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::driver::DriverKind;
@@ -52,6 +54,7 @@ pub struct Endpoint {
     /// The endpoint's addresses, or its outbound proxy's if it has one.
     pub addresses: ResolvedAddresses,
     pub tls: Option<ClientTls>,
+    pub secret_files: SecretFiles,
     /// The timeout for each of connecting, writing a request and awaiting the response.
     pub remote_timeout: Millis,
     /// What the endpoint's responses have shown so far, such as formats that it refuses.
@@ -79,6 +82,32 @@ impl Endpoint {
         self.tls.is_some() == other.tls.is_some()
             && self.route.host == other.route.host
             && self.route.target == other.route.target
+    }
+}
+
+/// Names and values of headers.
+pub type HeaderValues = Vec<(String, Secret)>;
+
+/// The parts of an endpoint that are made again when their files change.
+#[derive(Debug, Default)]
+pub struct SecretFiles {
+    pub headers: Option<Watched<HeaderValues>>,
+    pub tls: Option<Watched<ClientTls>>,
+}
+
+impl SecretFiles {
+    pub fn is_empty(&self) -> bool {
+        self.headers.is_none() && self.tls.is_none()
+    }
+
+    /// Returns when the TLS files last changed, or 0.
+    pub fn tls_since(&self) -> Millis {
+        self.tls.as_ref().map_or(Millis(0), |it| it.current().since)
+    }
+
+    /// Returns since when some file can't be used, and why.
+    pub fn fault(&self) -> Option<Arc<(Millis, String)>> {
+        self.headers.as_ref().and_then(Watched::fault).or_else(|| self.tls.as_ref()?.fault())
     }
 }
 
@@ -499,6 +528,7 @@ mod tests {
                     .expect("an address"),
                 credentials: None,
                 loan_rules: None,
+                secret_files: SecretFiles::default(),
                 way_out: WayOut::Direct,
                 tls: None,
                 remote_timeout: Millis(seconds * 1000),

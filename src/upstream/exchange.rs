@@ -296,7 +296,9 @@ async fn try_send(
     may_send: impl Fn() -> bool,
     outgoing: &OutgoingRequest,
 ) -> SendResult {
-    if let Some(mut conn) = context.pool.take(to) {
+    if let Some(mut conn) =
+        std::iter::from_fn(|| context.pool.take(to)).find(|it| is_current(context, it))
+    {
         match exchange(context, slot, &mut conn, outgoing.clone(), now).await {
             ExchangeResult::Answered(answer) => return Ok((conn, answer)),
             ExchangeResult::Failed(error) => return Err(error),
@@ -306,8 +308,11 @@ async fn try_send(
     let layout = outgoing.layout();
     let mut conn = match to {
         Destination::Endpoint(id, _) => {
-            let Endpoint { addresses, tls, way_out, .. } = context.endpoints.of(id);
-            connect_to_any(context, slot, to, (addresses, tls.as_ref(), way_out), layout).await?
+            let Endpoint { addresses, tls, way_out, secret_files, .. } = context.endpoints.of(id);
+            let renewed = secret_files.tls.as_ref().map(|it| it.current());
+            let tls = renewed.as_ref().map(|it| &it.value).or(tls.as_ref());
+            let conn = connect_to_any(context, slot, to, (addresses, tls, way_out), layout).await?;
+            UpstreamConn { tls_since: renewed.map_or(Millis(0), |it| it.since), ..conn }
         }
         Destination::Redirected(id, _, number) => {
             let server = context.endpoints.of(id).redirects.server(number);
@@ -327,6 +332,16 @@ async fn try_send(
         ExchangeResult::Answered(answer) => Ok((conn, answer)),
         ExchangeResult::Failed(error) => Err(error),
         ExchangeResult::Dead(reason) => Err(broken_conn_error(&conn, reason)),
+    }
+}
+
+/// Returns whether a pooled connection is still what a new one would be.
+fn is_current(context: &SendContext<'_>, conn: &UpstreamConn) -> bool {
+    match conn.destination {
+        Destination::Endpoint(id, _) => {
+            context.endpoints.of(id).secret_files.tls_since() == conn.tls_since
+        }
+        Destination::Redirected(..) | Destination::Node(..) => true,
     }
 }
 

@@ -25,6 +25,9 @@ pub(super) struct Hop<'h> {
 
 impl Hop<'_> {
     pub async fn send(self, to: Recipient<'_>, outgoing: &OutgoingRequest) -> SendResult {
+        if self.credentials.is_none() && self.proxy.is_none() {
+            return exchange::send_to(to, self.destination, outgoing).await;
+        }
         let Recipient { context, slot, id, may_send } = to;
         let lease = match self.credentials {
             Some(renewer) => {

@@ -24,3 +24,4 @@ pub mod net_error;
 pub mod redelivery;
 pub mod redirect;
 pub mod redirect_servers;
+mod renewal;

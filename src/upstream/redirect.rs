@@ -8,6 +8,7 @@ use crate::upstream::conn::{Destination, UpstreamConn};
 use crate::upstream::endpoint::Recipient;
 use crate::upstream::exchange::{self, OutgoingRequest, SendError, SendResult};
 use crate::upstream::hop::Hop;
+use crate::upstream::renewal;
 use crate::wire::http::answer::AnswerHead;
 use crate::wire::http::redirect::{
     CredentialPolicy, HOPS_MAX, location, may_send_credentials, next_url, redirected_head,
@@ -57,7 +58,7 @@ pub(super) async fn follow(
         }
         let (server, is_new) = endpoint
             .redirects
-            .server_of(&url, tls_for_host, context.log)
+            .server_of(&url, (tls_for_host, endpoint.secret_files.tls_since()), context.log)
             .map_err(|error| give_up(&error.to_string()))?;
         let advice = || {
             let url = redacted(&url.to_string());
@@ -83,7 +84,7 @@ pub(super) async fn follow(
             .as_ref()
             .filter(|_| [credentials, outgoing.credentials] == [CredentialPolicy::Kept; 2]);
         let hop = Hop { destination, credentials, proxy: server.way_out.plain_proxy() };
-        (conn, answer) = hop.send(to, &outgoing).await?;
+        (conn, answer) = renewal::send(to, hop, &outgoing).await?;
         if answer.status < 300 {
             endpoint.last_error.note(context.now(), advice);
         }

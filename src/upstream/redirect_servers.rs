@@ -7,6 +7,7 @@ use std::thread;
 use arc_swap::ArcSwap;
 
 use crate::base::limits::REDIRECT_SERVERS_MAX;
+use crate::base::time::Millis;
 use crate::runtime::log::Log;
 use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::{ClientTls, TlsForHost};
@@ -27,8 +28,8 @@ pub struct Redirects {
 pub struct RedirectServer {
     /// The ID by which pooled connections refer to this server.
     pub(super) number: u32,
-    /// The server's scheme, host and port.
-    place: (Scheme, String, u16),
+    /// The server's scheme, host and port, and when the TLS files had last changed.
+    place: (Scheme, String, u16, Millis),
     /// Whether the server is reached directly or through an outbound proxy.
     pub(super) way_out: WayOut,
     pub(super) addresses: ResolvedAddresses,
@@ -65,10 +66,10 @@ impl Redirects {
     pub(super) fn server_of(
         &self,
         url: &Url,
-        tls_for_host: &TlsForHost,
+        (tls_for_host, tls_since): (&TlsForHost, Millis),
         log: &Log,
     ) -> std::io::Result<(Arc<RedirectServer>, bool)> {
-        let place = (url.scheme, url.host.clone(), url.port);
+        let place = (url.scheme, url.host.clone(), url.port, tls_since);
         let known = |all: &[Arc<RedirectServer>]| all.iter().find(|it| it.place == place).cloned();
         if let Some(server) = known(&self.servers.load()) {
             return Ok((server, false));

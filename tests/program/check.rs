@@ -95,7 +95,7 @@ fn a_stanza_moves_as_it_is_with_a_line_for_the_senders_keys_and_one_for_a_variab
     let endpoints =
         crate::config_file::parse(stanza.as_bytes(), |_| Ok(String::new())).expect("it is good");
     assert_eq!(
-        endpoints[0].authorization.as_ref().map(|it| &*it.0),
+        endpoints[0].authorization.as_ref().map(|it| it.value().0).as_deref(),
         Some("Bearer geheim-${TOKEN}")
     );
 }

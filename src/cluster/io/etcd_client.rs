@@ -3,7 +3,6 @@
 //! The member that responded last is tried first. The timeout for each is short enough that all of
 //! three members can be tried before a lease expires.
 
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -11,6 +10,8 @@ use std::time::{Duration, Instant};
 use crate::base::limits::{LEASE_ANSWER_BYTES_MAX, LEASE_REQUEST_TIMEOUT};
 use crate::base::time::Millis;
 use crate::cluster::etcd_api::{EtcdError, EtcdResponse, LOGIN_PATH, login_request};
+use crate::credentials::io::watched::read_again;
+use crate::credentials::secret_source::SecretSource;
 use crate::http_client::{Connection, request_head, tls_to};
 use crate::runtime::clock::Clock;
 use crate::tls::ClientTls;
@@ -28,7 +29,7 @@ pub struct EtcdConfig {
     pub login: Option<EtcdLogin>,
 }
 
-/// PEM files for TLS, read once at the start.
+/// PEM files for TLS, read again for each connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EtcdTls {
     /// Trusted certificates; those of the system if absent.
@@ -37,17 +38,11 @@ pub struct EtcdTls {
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdLogin {
     pub user: String,
-    /// Never shown, not even by `Debug`.
-    pub password: String,
-}
-
-impl fmt::Debug for EtcdLogin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EtcdLogin").field("user", &self.user).field("password", &"***").finish()
-    }
+    /// Read again for each login.
+    pub password: SecretSource,
 }
 
 /// The result of logging in to etcd.
@@ -61,6 +56,7 @@ enum EtcdSession {
 struct EtcdHost {
     address: String,
     tls: Option<ClientTls>,
+    tls_files: Option<EtcdTls>,
     /// The last connection, and when it was used.
     idle: Option<(Connection, Instant)>,
 }
@@ -83,7 +79,12 @@ impl EtcdClient {
         }
         let host = |address: &String| {
             let tls = config.tls.clone().map(|it| tls_to(address, it.ca_file, it.certificate));
-            Ok(EtcdHost { address: address.clone(), tls: tls.transpose()?, idle: None })
+            Ok(EtcdHost {
+                address: address.clone(),
+                tls: tls.transpose()?,
+                tls_files: config.tls.clone(),
+                idle: None,
+            })
         };
         Ok(EtcdClient {
             hosts: config.hosts.iter().map(host).collect::<io::Result<_>>()?,
@@ -147,9 +148,21 @@ impl EtcdClient {
 
     /// Logs in if there is a user and no session.
     fn log_in(&mut self, host: usize) -> Result<(), EtcdError> {
-        let (None, Some(login)) = (&self.session, &self.login) else { return Ok(()) };
-        let request = login_request(&login.user, &login.password);
-        self.session = Some(match self.hosts[host].post(LOGIN_PATH, &request, None) {
+        let (None, Some(login)) = (&self.session, &mut self.login) else { return Ok(()) };
+        let mut ask = |password: &SecretSource| {
+            self.hosts[host].post(LOGIN_PATH, &login_request(&login.user, password.text()), None)
+        };
+        // The file may be half written, so its content replaces the old password only once it works.
+        let mut renewed = login.password.clone();
+        let is_new = renewed.renew(read_again).is_ok() && renewed.value != login.password.value;
+        let answer = match is_new.then(|| ask(&renewed)) {
+            Some(Ok(answer)) => {
+                login.password = renewed;
+                Ok(answer)
+            }
+            Some(Err(_)) | None => ask(&login.password),
+        };
+        self.session = Some(match answer {
             Ok(answer) => EtcdSession::Token(answer.token()?.to_owned()),
             Err(EtcdError::AuthDisabled) => EtcdSession::Open,
             Err(error) => return Err(error),
@@ -176,7 +189,15 @@ impl EtcdHost {
             self.idle.take().filter(|(it, used)| used.elapsed() < IDLE_MAX && it.is_reusable());
         let mut connection = match idle {
             Some((connection, _)) => connection,
-            None => Connection::open(&self.address, timeout)?.with_tls(self.tls.as_ref())?,
+            None => {
+                let renewed = self
+                    .tls_files
+                    .clone()
+                    .and_then(|it| tls_to(&self.address, it.ca_file, it.certificate).ok());
+                // The old files stay in use while the new ones are incomplete.
+                self.tls = renewed.or(self.tls.take());
+                Connection::open(&self.address, timeout)?.with_tls(self.tls.as_ref())?
+            }
         };
         let response =
             connection.send(&[&head, body].concat(), deadline, LEASE_ANSWER_BYTES_MAX)?;

@@ -87,7 +87,7 @@ impl ProviderChain<'_> {
     /// Returns the keys of the first credential provider that is configured.
     fn first(&self) -> Found {
         if let Some((access_key, secret_key)) = &self.setting.keys {
-            return static_keys(access_key, &secret_key.0, None);
+            return static_keys(access_key.text(), secret_key.text(), None);
         }
         let is_open = self.setting.profile.is_none();
         if let Some(keys) = self.of_environment().filter(|_| is_open) {

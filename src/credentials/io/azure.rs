@@ -36,7 +36,7 @@ pub fn fetch(
     };
     match &setting.identity {
         AzureIdentity::Application { tenant_id, client_id, secret } => {
-            login(tenant_id, client_id, &secret.0, &[("client_secret", &secret.0)])
+            login(tenant_id, client_id, secret.text(), &[("client_secret", secret.text())])
         }
         AzureIdentity::Workload { tenant_id, client_id, token_file } => {
             let token = read_secret(token_file)?;

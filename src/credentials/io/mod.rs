@@ -5,5 +5,6 @@ mod azure;
 mod client;
 mod oauth2;
 pub mod renewer;
+pub mod watched;
 
 pub use client::read_secret;

@@ -5,10 +5,10 @@
 
 use base64::Engine as _;
 
-use super::client::{IssuerClient, IssuerFault, IssuerRequest, read_secret};
+use super::client::{IssuerClient, IssuerFault, IssuerRequest};
 use crate::base::secret::Secret;
 use crate::credentials::issued::{self, Issued};
-use crate::credentials::setting::{ClientSecret, OAuth2};
+use crate::credentials::setting::OAuth2;
 use crate::wire::http::form::escape_field;
 
 /// Where an OAuth 2 token request carries the client's secret: in `Authorization` or in the form.
@@ -24,15 +24,12 @@ pub fn fetch(
     client: &IssuerClient,
     known: &mut Option<SecretPlace>,
 ) -> Result<Issued<Secret>, IssuerFault> {
-    let secret = match &setting.client_secret {
-        ClientSecret::Given(secret) => secret.0.clone(),
-        ClientSecret::File(path) => read_secret(path)?,
-    };
+    let secret = setting.client_secret.text();
     let mut place = known.unwrap_or(SecretPlace::Header);
-    let mut token = ask(setting, &secret, place, client);
+    let mut token = ask(setting, secret, place, client);
     if known.is_none() && token.as_ref().is_err_and(|fault| fault.status.is_some()) {
         place = SecretPlace::Form;
-        token = ask(setting, &secret, place, client);
+        token = ask(setting, secret, place, client);
     }
     token.inspect(|_| *known = Some(place))
 }
@@ -44,7 +41,7 @@ fn ask(
     place: SecretPlace,
     client: &IssuerClient,
 ) -> Result<Issued<Secret>, IssuerFault> {
-    let login = format!("{}:{}", escape_field(&setting.client_id), escape_field(secret));
+    let login = format!("{}:{}", escape_field(setting.client_id.text()), escape_field(secret));
     let login = base64::engine::general_purpose::STANDARD.encode(login);
     let header = [("Authorization", &*format!("Basic {login}"))];
     let mut form: Vec<_> =
@@ -54,7 +51,7 @@ fn ask(
     });
     let secrets: Vec<&str> = given.map(|it| it.1).chain([secret, &login]).collect();
     if place == SecretPlace::Form {
-        let own = [("client_id", setting.client_id.as_str()), ("client_secret", secret)];
+        let own = [("client_id", setting.client_id.text()), ("client_secret", secret)];
         for field in own.into_iter().filter(|(_, value)| !value.is_empty()) {
             form.retain(|(name, _)| *name != field.0);
             form.push(field);

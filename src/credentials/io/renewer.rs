@@ -13,8 +13,10 @@ use super::{aws, azure, oauth2};
 use crate::base::time::Millis;
 use crate::credentials::credential::Credential;
 use crate::credentials::denials::{Denial, DenialKey, Denials};
+use crate::credentials::io::watched::read_again;
 use crate::credentials::issued::Issued;
-use crate::credentials::setting::Issuer;
+use crate::credentials::secret_source::SecretSource;
+use crate::credentials::setting::{Aws, Issuer};
 use crate::runtime::clock::Clock;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
@@ -197,11 +199,24 @@ impl Fetcher {
         if self.shared.fault.swap(None).is_some() {
             self.log.info(&format!("endpoint '{name}' has credentials again"));
         }
-        let pause = if life == Millis(0) { PAUSE_MAX } else { Millis(life.0 / 2) };
+        // Keys in files need no issuer, and are replaced without notice.
+        let has_key_files = matches!(
+            &self.issuer,
+            Issuer::Aws(Aws {
+                keys: Some((_, SecretSource { file: Some(_), .. })),
+                role_arn: None,
+                ..
+            })
+        );
+        let pause = if life == Millis(0) || has_key_files { PAUSE_MAX } else { Millis(life.0 / 2) };
         Some(asked.after(pause.min(RENEWED_AT_LEAST_EVERY)).since(self.clock.now()))
     }
 
     fn fetch(&mut self) -> Result<Issued<Credential>, IssuerFault> {
+        for secret in self.issuer.secrets() {
+            // The old secret may still be good, and the issuer says so if it is not.
+            let _ = secret.renew(read_again);
+        }
         Ok(match &self.issuer {
             Issuer::Aws(setting) => aws::fetch(setting, &self.client)?.map(Credential::Aws),
             Issuer::Azure(setting) => {
