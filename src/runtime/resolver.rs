@@ -73,7 +73,12 @@ impl ResolvedAddresses {
         self.found.load_full()
     }
 
-    /// Looks the name up again, because none of the addresses answered.
+    /// Returns whether the name still has this address.
+    pub fn contains(&self, address: SocketAddr) -> bool {
+        self.retry.is_none() || self.found.load().contains(&address)
+    }
+
+    /// Looks the name up again, because its addresses fail.
     pub fn on_unreachable(&self) {
         if let Some(retry) = &self.retry {
             let _ = retry.try_send(());

@@ -224,6 +224,10 @@ pub(super) async fn send_to(
         let span = result.is_ok().then(|| context.clock.nanos().since(begun));
         context.counters.add_endpoint_answer(endpoint.0, class, span);
     }
+    // A balancer that has lost its name may still answer.
+    if result.as_ref().is_ok_and(|(_, answer)| (502..=504).contains(&answer.status)) {
+        context.endpoints.of(endpoint).addresses.on_unreachable();
+    }
     // For a redirect, only the final response is logged.
     if !result.as_ref().is_ok_and(|(_, answer)| (300..=399).contains(&answer.status)) {
         log_if_changed(context, endpoint, result.as_ref().err());
@@ -339,9 +343,16 @@ async fn try_send(
 fn is_current(context: &SendContext<'_>, conn: &UpstreamConn) -> bool {
     match conn.destination {
         Destination::Endpoint(id, _) => {
-            context.endpoints.of(id).secret_files.tls_since() == conn.tls_since
+            let Endpoint { secret_files, addresses, .. } = context.endpoints.of(id);
+            secret_files.tls_since() == conn.tls_since && addresses.contains(conn.peer)
         }
-        Destination::Redirected(..) | Destination::Node(..) => true,
+        Destination::Redirected(id, _, number) => context
+            .endpoints
+            .of(id)
+            .redirects
+            .server(number)
+            .is_some_and(|it| it.addresses.contains(conn.peer)),
+        Destination::Node(..) => true,
     }
 }
 
