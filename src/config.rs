@@ -18,6 +18,7 @@ pub mod named_files;
 mod odd_settings;
 mod paths;
 pub mod queue;
+mod relabel;
 mod remote_write;
 mod section;
 mod sources;

@@ -30,8 +30,8 @@
 //!    Retry-After, so that the sender's WAL keeps the data. A Prometheus would drop it after a 429.
 //! 4. **Byte for byte.** A healthy promoted source's request and its response pass unchanged,
 //!    except for `Host`, hop-by-hop headers, `X-Highlander-Instance` and the `highlander_*`
-//!    parameters. A body is re-encoded only to remove replica labels, to send a part of it, or for
-//!    an endpoint that refuses zstd, version 2.0 or an invalid series ([`upstream`]).
+//!    parameters. A body is re-encoded only to remove replica labels, to [`relabel`] it, to send a part of
+//!    it, or for an endpoint that refuses zstd, version 2.0 or an invalid series ([`upstream`]).
 //! 5. **Any payload.** The election works for any HTTP request. Requests that are not remote write
 //!    are forwarded only for the promoted source.
 //!
@@ -68,6 +68,7 @@ pub mod journal;
 pub mod ledger;
 pub mod proxy;
 pub mod queue;
+pub mod relabel;
 pub mod runtime;
 pub mod server;
 pub mod tls;

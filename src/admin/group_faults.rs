@@ -378,6 +378,7 @@ fn remedy(refusal: Refusal, health: EndpointHealth) -> Option<&'static str> {
         | Refusal::EndpointLacksCredentials
         | Refusal::BodyMalformed
         | Refusal::NotLent
+        | Refusal::NotRelabelled
         | Refusal::NotLeader => None,
     }
 }

@@ -151,6 +151,15 @@ fn endpoints(state: &AdminState, out: &mut Exposition) {
             state.all_counters().filter_map(|counters| counters.endpoint_durations(endpoint.id.0));
         histogram(&mut family, ("endpoint", &endpoint.name), all);
     }
+    let help = "Samples and histograms of the series that an endpoint's write_relabel_configs have dropped.";
+    let mut family =
+        out.family("highlander_endpoint_relabel_dropped_samples_total", MetricKind::Counter, help);
+    for endpoint in &upstreams.endpoints {
+        family.sample(
+            &[("endpoint", lossy_text(endpoint.name.as_bytes()))],
+            endpoint.relabelling.dropped_samples() as f64,
+        );
+    }
     let help = "Requests to an endpoint by what it said: its status, or the class of it, or why it said nothing.";
     let mut family = out.family("highlander_endpoint_requests_total", MetricKind::Counter, help);
     for endpoint in &upstreams.endpoints {

@@ -8,6 +8,7 @@ use crate::base::time::Millis;
 use crate::base::word::split_list;
 use crate::config::faults::Faults;
 use crate::credentials::secret_source::HeaderSource;
+use crate::relabel::rule::Rule;
 use crate::wire::http::forward_proxy::ProxyRules;
 use crate::wire::http::loan::{LoanRules, is_secret_parameter};
 use crate::wire::http::rewrite::{AddedHeaders, EndpointPath, Route, TargetMapping};
@@ -41,6 +42,7 @@ pub struct EndpointSetting {
     /// TLS after a redirect to https, if the URL itself is not https.
     pub redirect_tls: TlsSetting,
     pub follow_redirects: bool,
+    pub relabel_rules: Vec<Rule>,
     /// A source gets 503 for this endpoint's 429, while its samples are fresh.
     pub retries_rate_limits: bool,
     /// Timeout that applies separately to connecting, sending a request and awaiting the response.
@@ -98,6 +100,7 @@ impl EndpointSetting {
             tls: None,
             redirect_tls: TlsSetting::default(),
             follow_redirects: true,
+            relabel_rules: Vec::new(),
             retries_rate_limits: true,
             remote_timeout: TIMEOUT,
             delivery: Delivery::Direct,

@@ -104,6 +104,9 @@ fn warn_of_variables(node: &YamlNode, faults: &mut Faults) {
         ),
         YamlValue::Text(_) | YamlValue::Null => {}
         YamlValue::List(items) => items.iter().for_each(|it| warn_of_variables(it, faults)),
-        YamlValue::Map(pairs) => pairs.iter().for_each(|(_, it)| warn_of_variables(it, faults)),
+        YamlValue::Map(pairs) => {
+// In a relabelling rule, `${1}` is a group of its regex.
+let is_template = |key: &str| ["replacement", "target_label"].contains(&&*plain_key(key));
+pairs.iter().filter(|(key, _)| !is_template(&key.text)).for_each(|(_, it)| warn_of_variables(it, faults)); }
     }
 }

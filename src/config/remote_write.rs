@@ -1,8 +1,8 @@
 //! The `remote_write` section of the configuration file, written as in Prometheus.
 //!
 //! An entry can be copied from Prometheus as it is. Keys that only concern the sending Prometheus
-//! are ignored with a warning. Keys that would change the data are rejected with a reason, so that
-//! a copied section never stores more than it says.
+//! are ignored with a warning. Keys that can't be honoured are rejected with a reason, so that
+//! a copied section never stores other data than it says.
 
 use super::endpoint::EndpointSetting;
 use super::faults::Faults;
@@ -17,6 +17,7 @@ use crate::base::limits::ENDPOINTS_MAX;
 use crate::base::text::is_hidden;
 use crate::base::time::Millis;
 use crate::config::endpoint::lent_paths;
+use crate::config::relabel;
 use crate::config::section::texts;
 use crate::wire::http::rewrite::EndpointPath;
 use crate::wire::http::url::{Url, UrlFault, redacted};
@@ -37,6 +38,7 @@ const KEYS: &[&str] = &[
     "out_of_order",
     "retry_rate_limits",
     "lend_credentials_to",
+    relabel::KEY,
 ];
 
 /// Error message for a key that would change the data, which only the sending Prometheus can do.
@@ -55,7 +57,6 @@ const SENDER_ONLY_KEYS: &[&str] = &[
 
 /// Keys that are accepted only with values that have no effect here.
 const WITHOUT_EFFECT: &[(&str, &[&str])] = &[
-    ("write_relabel_configs", &[]),
     ("convert_nhcb_to_classic", &["false"]),
     // Servers that speak HTTP/2 speak HTTP/1.1 too.
     ("enable_http2", &["true", "false"]),
@@ -64,7 +65,6 @@ const WITHOUT_EFFECT: &[(&str, &[&str])] = &[
 
 /// Prometheus' keys of a `remote_write` entry that are rejected, with their error messages.
 const REFUSED: &[RefusedKey] = &[
-    ("write_relabel_configs", SENDER_ONLY_REASON),
     ("convert_nhcb_to_classic", SENDER_ONLY_REASON),
     ("google_iam", "is not supported: Google Cloud takes no remote write"),
     ("http_headers", "is not supported: use headers"),
@@ -156,6 +156,7 @@ fn endpoint(
         ),
         authorization,
         issuer: issuer::from_section(section, named, faults),
+        relabel_rules: relabel::rules(section, faults),
         lent_paths: lent_paths(&lending, &lent.unwrap_or_default(), faults),
         proxies: forward_proxy::from_section(section, faults),
         headers,

@@ -252,6 +252,7 @@ pub fn refusal_for_send_error(error: SendError) -> Refusal {
         SendError::Unreadable => Refusal::EndpointUnreadable,
         SendError::TimedOut(_) => Refusal::EndpointTimedOut,
         SendError::NotLeading => Refusal::NoLeader,
+        SendError::NotRelabelled => Refusal::NotRelabelled,
         SendError::NotLent => Refusal::NotLent,
         SendError::Redirected => Refusal::EndpointRedirects,
         SendError::Head(error) => Refusal::Head(error),
@@ -387,9 +388,12 @@ impl EndpointResult {
             }
             Err(Refusal::NotLent) => AnswerSeverity::Answered(WriteStatus::Denied),
             // These errors are permanent. As `Unanswered`, the ledger would retry them forever.
-            Err(Refusal::QueueTooSmall | Refusal::Head(_) | Refusal::EndpointTakesVersion1) => {
-                AnswerSeverity::Answered(WriteStatus::Rejected)
-            }
+            Err(
+                Refusal::QueueTooSmall
+                | Refusal::NotRelabelled
+                | Refusal::Head(_)
+                | Refusal::EndpointTakesVersion1,
+            ) => AnswerSeverity::Answered(WriteStatus::Rejected),
             // Even a failed connect counts as an unknown outcome: the source retries, and if it
             // dies, the ledger does.
             Err(_) => AnswerSeverity::Unanswered,

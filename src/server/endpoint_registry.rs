@@ -22,6 +22,7 @@ use crate::tls::{ClientTls, TlsForHost};
 use crate::upstream::conn::{ConfigVersion, EndpointId};
 use crate::upstream::endpoint::{AnswerHistory, Endpoint, Endpoints, LastError, SecretFiles};
 use crate::upstream::redirect_servers::Redirects;
+use crate::upstream::relabelling::Relabelling;
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::rewrite::Route;
 use crate::wire::http::url::Scheme;
@@ -162,6 +163,10 @@ impl EndpointRegistry {
             route: Arc::new(setting.route(&config.instance_id)),
             credentials,
             loan_rules: setting.loan_rules(),
+            relabelling: Relabelling::new(
+                setting.relabel_rules.clone(),
+                before.map(|(_, it)| &it.relabelling),
+            ),
             way_out,
             addresses: addresses.map_err(StartError::Thread)?,
             secret_files: secret_files(setting, tls.clone(), (clock, log))

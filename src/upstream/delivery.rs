@@ -50,7 +50,41 @@ pub struct Delivery {
 impl Delivery {
     /// Sends the request, and waits for the head of the last response.
     pub async fn of(formats: &RequestFormats<'_>, to: Recipient<'_>) -> Delivery {
+        if !to.endpoint().relabelling.rules.is_empty() {
+            // Boxed to keep the future of the common case small.
+            return Box::pin(Delivery::of_relabelled(formats.request, to)).await;
+        }
         Delivery::after(formats.request, to, formats.send(to).await).await
+    }
+
+    /// Sends what the endpoint's rules leave of a request.
+    async fn of_relabelled(request: &WriteRequest, to: Recipient<'_>) -> Delivery {
+        let relabelling = &to.endpoint().relabelling;
+        let Ok((left, dropped)) = relabelling.apply(request, to.context.decoded_bytes_max) else {
+            return Delivery { result: Err(SendError::NotRelabelled), invalid_samples: 0 };
+        };
+        let mut delivery = Delivery { result: Ok(None), invalid_samples: 0 };
+        if let Some(left) = &left {
+            delivery = Delivery::after(left, to, RequestFormats::of(left).send(to).await).await;
+            relabelling.on_sent(delivery.status(), to.context.now());
+        } else if relabelling.is_failing(to.context.now())
+            && let Ok(probe) = request.emptied_in_version_1()
+        {
+            // A success of ours would tell the ledger that the outage is over, and that the samples which
+            // still fail are at fault. It would give those up.
+            delivery.result = RequestFormats::of(&probe).send(to).await;
+        }
+        // The endpoint's 2xx counts only a part of the request, and its 4xx to a probe none of it.
+        let is_taken = |it| it == WriteStatus::Taken || left.is_none() && it != WriteStatus::Failed;
+        if delivery.status().is_some_and(is_taken)
+            && let Ok(Some((conn, answer))) = std::mem::replace(&mut delivery.result, Ok(None))
+        {
+            exchange::drain(to.context, to.slot, conn, &answer).await;
+        }
+        if matches!(delivery.status(), Some(WriteStatus::Taken | WriteStatus::Rejected)) {
+            relabelling.on_dropped(dropped);
+        }
+        delivery
     }
 
     /// Returns whether a request that the caller has sent itself needs [`Delivery::resume`].

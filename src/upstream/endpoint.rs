@@ -25,6 +25,7 @@ use crate::upstream::conn::{ConfigVersion, ConnPool, Destination, EndpointId};
 use crate::upstream::known_sources::KnownSources;
 use crate::upstream::loss_list::{Loss, LossCause, LossList};
 use crate::upstream::redirect_servers::Redirects;
+use crate::upstream::relabelling::Relabelling;
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::head::Head;
 use crate::wire::http::loan::{Loan, LoanRules};
@@ -55,6 +56,7 @@ pub struct Endpoint {
     pub addresses: ResolvedAddresses,
     pub tls: Option<ClientTls>,
     pub secret_files: SecretFiles,
+    pub relabelling: Relabelling,
     /// The timeout for each of connecting, writing a request and awaiting the response.
     pub remote_timeout: Millis,
     /// What the endpoint's responses have shown so far, such as formats that it refuses.
@@ -482,7 +484,14 @@ impl<'r> Recipient<'r> {
     #[cold]
     pub fn on_lost(self, request: &WriteRequest, cause: LossCause, message: String) {
         let loss = self.loss_in(request, cause, message);
-        self.context.losses.add(loss.of_request(request, self.context.decoded_bytes_max));
+        let (relabelling, bytes_max) =
+            (&self.endpoint().relabelling, self.context.decoded_bytes_max);
+        // The series that the rules drop are no loss.
+        match (!relabelling.rules.is_empty()).then(|| relabelling.apply(request, bytes_max)) {
+            Some(Ok((None, _))) => {}
+            Some(Ok((Some(left), _))) => self.context.losses.add(loss.of_request(&left, bytes_max)),
+            Some(Err(_)) | None => self.context.losses.add(loss.of_request(request, bytes_max)),
+        }
     }
 
     /// Records a 429 for samples that the ledger continues to hold.
@@ -528,6 +537,7 @@ mod tests {
                     .expect("an address"),
                 credentials: None,
                 loan_rules: None,
+                relabelling: Relabelling::default(),
                 secret_files: SecretFiles::default(),
                 way_out: WayOut::Direct,
                 tls: None,

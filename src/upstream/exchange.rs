@@ -34,7 +34,6 @@ use crate::wire::http::body::Chunks;
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::head::{HeadError, Persistence};
 use crate::wire::http::redirect::CredentialPolicy;
-use crate::wire::http::rewrite::Route;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Why a request got no usable response.
@@ -62,6 +61,8 @@ pub enum SendError {
     NotConvertible,
     /// The request may not have the endpoint's credentials, and can't go without them.
     NotLent,
+    /// The endpoint has relabelling rules, and the request can't be decoded.
+    NotRelabelled,
 }
 
 impl SendError {
@@ -77,7 +78,13 @@ impl SendError {
 
     /// Returns whether the request itself is at fault, so that a retry can't help.
     pub fn is_final(self) -> bool {
-        matches!(self, SendError::Head(_) | SendError::NotLent | SendError::NotConvertible)
+        matches!(
+            self,
+            SendError::Head(_)
+                | SendError::NotLent
+                | SendError::NotRelabelled
+                | SendError::NotConvertible
+        )
     }
 }
 
@@ -95,6 +102,9 @@ impl fmt::Display for SendError {
             SendError::NotLent => {
                 f.write_str("has a client certificate, which goes with writes only")
             }
+            SendError::NotRelabelled => f.write_str(
+                "has write_relabel_configs, and the body is malformed or above --max-decoded",
+            ),
             SendError::Redirected => f.write_str("redirects, which is not followed"),
             SendError::Head(error) => write!(f, "can't be given the request's head ({error:?})"),
             SendError::NotConvertible => f.write_str(
@@ -130,14 +140,6 @@ impl OutgoingRequest {
         method: RequestMethod,
     ) -> OutgoingRequest {
         OutgoingRequest { head: None, bytes, range, method, credentials: CredentialPolicy::Kept }
-    }
-
-    /// Creates a remote write request with a head for `route`. The body is shared, not copied.
-    pub fn with_head_of(
-        route: &Route,
-        request: &WriteRequest,
-    ) -> Result<OutgoingRequest, HeadError> {
-        Ok(OutgoingRequest::with_body_of(route.head_for_endpoint(request.head())?, request))
     }
 
     /// Creates a request from `head` and the body of `request`, which is shared, not copied.
@@ -249,6 +251,7 @@ fn answer_class(result: &SendResult) -> Option<AnswerClass> {
             | SendError::Redirected
             | SendError::Head(_)
             | SendError::NotLent
+            | SendError::NotRelabelled
             | SendError::NotConvertible,
         ) => None,
     }
@@ -399,6 +402,7 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
             | SendError::Redirected
             | SendError::Head(_)
             | SendError::NotLent
+            | SendError::NotRelabelled
             | SendError::NotConvertible,
         ) => {}
         None => context.log.info(&format!("endpoint answers again ({place})")),
@@ -809,6 +813,7 @@ fn in_one_line(body: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::http::rewrite::Route;
     use crate::wire::remote_write::protocol::Protocol;
 
     #[test]
@@ -818,7 +823,10 @@ mod tests {
         let request = WriteRequest::with_offset(5, bytes, head.len(), Protocol::V1);
         for host in ["one", "other"] {
             let route = Route { host: host.into(), ..Route::default() };
-            let own = OutgoingRequest::with_head_of(&route, &request).expect("a head");
+            let own = OutgoingRequest::with_body_of(
+                route.head_for_endpoint(request.head()).expect("a head"),
+                &request,
+            );
             assert!(Arc::ptr_eq(&own.bytes, &request.bytes().0));
             assert_eq!(&own.bytes[own.range], b"body");
             let head_for_endpoint = String::from_utf8(own.head.expect("a head").to_vec());

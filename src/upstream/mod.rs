@@ -24,4 +24,5 @@ pub mod net_error;
 pub mod redelivery;
 pub mod redirect;
 pub mod redirect_servers;
+pub mod relabelling;
 mod renewal;

@@ -14,6 +14,7 @@ use crate::text::{Token, tokens};
 const ORDER: [&str; 24] = [
     "base",
     "wire",
+    "relabel",
     "runtime",
     "tls",
     "http_client",
@@ -42,7 +43,7 @@ const ORDER: [&str; 24] = [
 const ROOF: &str = "cli";
 
 /// Capabilities without any I/O.
-const PURE: [&str; 2] = ["base", "wire"];
+const PURE: [&str; 3] = ["base", "wire", "relabel"];
 
 /// Files whose job is state that threads share. They may name no socket, file, thread or clock.
 const SHARED: &[&str] = &[

@@ -23,15 +23,31 @@ here, and not in the pod.
 {{- end -}}
 {{- end -}}
 
+{{/* Takes a relabelling rule's path and the rule, and fails for the usual slips. */}}
+{{- define "highlander.rule" -}}
+{{- $rule := index . 1 -}}
+{{- $action := $rule.action | default "replace" | lower -}}
+{{- if has $action (list "replace" "hashmod" "lowercase" "uppercase" "keepequal" "dropequal") -}}
+{{- $_ := required (print (index . 0) " needs a targetLabel") $rule.target_label -}}
+{{- else if not (has $action (list "keep" "drop" "labelmap" "labeldrop" "labelkeep")) -}}
+{{- fail (print (index . 0) ".action is no action of Prometheus") -}}
+{{- end -}}
+{{- if and (eq $action "hashmod") (not $rule.modulus) -}}
+{{- fail (print (index . 0) " needs a modulus") -}}
+{{- end -}}
+{{- $_ := mustRegexMatch ($rule.regex | default "" | toString) "" -}}
+{{- end -}}
+
 {{/* Copies the map `given`, a section of this `kind`, into `out`. */}}
 {{- define "highlander.section" -}}
 {{- $proxy := "proxy_url no_proxy proxy_from_environment proxy_connect_header" -}}
 {{- $of_sender := "queue_config metadata_config protobuf_message send_exemplars send_native_histograms failed_request_logging round_robin_dns" -}}
 {{- $sections := dict
-  "stanza" (print "url name headers basic_auth authorization bearer_token bearer_token_file tls_config follow_redirects remote_timeout enable_http2 delivery queue out_of_order retry_rate_limits lend_credentials_to sigv4 oauth2 azuread " $proxy " " $of_sender)
+  "stanza" (print "url name headers basic_auth authorization bearer_token bearer_token_file tls_config follow_redirects remote_timeout enable_http2 delivery queue out_of_order retry_rate_limits lend_credentials_to write_relabel_configs sigv4 oauth2 azuread " $proxy " " $of_sender)
   "basic_auth" "username username_file password password_file"
   "authorization" "type credentials credentials_file"
   "tls_config" "ca_file cert_file key_file server_name insecure_skip_verify min_version max_version"
+  "rule" "action source_labels separator regex modulus target_label replacement"
   "queue" "dir max_size on_full sync max_in_flight min_backoff max_backoff on_removed"
   "sigv4" "region access_key secret_key profile role_arn external_id service_name use_fips_sts_endpoint"
   "oauth2" (print "client_id client_id_file client_secret client_secret_file token_url scopes endpoint_params grant_type tls_config " $proxy)
@@ -52,7 +68,16 @@ here, and not in the pod.
 {{- if and (eq $key "proxy_url") (contains "://" (toString $value)) (not (regexMatch "^(?i)\\s*http://" (toString $value))) -}}
 {{- fail (print $path " must begin with http://") -}}
 {{- end -}}
-{{- if has $key (list "write_relabel_configs" "convert_nhcb_to_classic") -}}
+{{- if and (eq $.kind "stanza") (eq $key "write_relabel_configs") -}}
+{{- $rules := list -}}
+{{- range $number, $given := $value -}}
+{{- $rule := dict -}}
+{{- include "highlander.section" (dict "given" $given "out" $rule "kind" "rule" "path" (printf "%s[%d]" $path $number) "result" $.result) -}}
+{{- include "highlander.rule" (list (printf "%s[%d]" $path $number) $rule) -}}
+{{- $rules = append $rules $rule -}}
+{{- end -}}
+{{- $_ := set $.out $key $rules -}}
+{{- else if eq $key "convert_nhcb_to_classic" -}}
 {{- if $value -}}
 {{- fail (print $path " would change the data: leave it in the remoteWrite of the Prometheus that sends") -}}
 {{- end -}}

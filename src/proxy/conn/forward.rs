@@ -62,6 +62,13 @@ impl SourceConn {
         {
             return Err(Refusal::UnknownWrite.into());
         }
+        let Endpoint { relabelling, history, .. } = request.config.endpoints.of(first);
+        if !relabelling.rules.is_empty() && request.intent != Intent::Read {
+            if request.announcement == BodyKind::UnknownWrite {
+                return Err(Refusal::UnknownWrite.into());
+            }
+            history.last_remark.note(self.core.cached_now(), || "gets requests that are not remote write, which write_relabel_configs can't filter".into());
+        }
         let body_bytes = body.bytes;
         let head = match request.form {
             HeadForm::Own(_) => (request.framing, CredentialPolicy::Kept),
@@ -125,7 +132,7 @@ impl SourceConn {
     }
 
     /// Returns the only endpoint, if the request can go there straight from the read buffer. A copy
-    /// is needed to remove labels, to convert from zstd or from 2.0, and while `ctl explain` is
+    /// is needed to change labels, to convert from zstd or from 2.0, and while `ctl explain` is
     /// searching requests.
     fn endpoint_for_zero_copy(
         &self,
@@ -134,8 +141,9 @@ impl SourceConn {
         protocol: Protocol,
     ) -> Option<EndpointId> {
         let (id, route) = request.config.only_endpoint()?;
-        let Endpoint { history, is_trial, .. } = request.config.endpoints.of(id);
+        let Endpoint { history, is_trial, relabelling, .. } = request.config.endpoints.of(id);
         let goes_unchanged = !is_trial
+            && relabelling.rules.is_empty()
             && request.form == HeadForm::Own(route)
             && body.owned.is_none()
             && body.replica_labels.is_none()

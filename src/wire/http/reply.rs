@@ -26,6 +26,8 @@ pub enum Refusal {
     Unauthorized,
     /// The request is no write, and would go with the endpoint's client certificate.
     NotLent,
+    /// An endpoint has relabelling rules, and the request can't be decoded.
+    NotRelabelled,
     /// Too many passwords wait to be checked.
     PasswordChecksBusy,
     /// The name of a group, source or tenant is too long to be stored.
@@ -120,6 +122,9 @@ impl Refusal {
             Refusal::BodyMalformed => (400, "the body is neither a snappy block nor a zstd frame"),
             Refusal::Unauthorized => (401, "a name and a password are needed, and right ones"),
             Refusal::NotLent => (403, "the endpoint's client certificate goes with writes only"),
+            Refusal::NotRelabelled => {
+                (400, "the body can't be relabelled: it is malformed or above --max-decoded")
+            }
             Refusal::PasswordChecksBusy => (503, "too many passwords are being checked"),
             Refusal::NameTooLong => (400, "group, source or tenant has too long a name"),
             Refusal::RemoteWriteOnly => (415, "only remote write in snappy or zstd can be queued"),
@@ -169,7 +174,7 @@ impl Refusal {
             // Only other nodes get these.
             Refusal::NotLeader | Refusal::CopiesUnreadable => false,
             // The loss is listed for its endpoint.
-            Refusal::NotLent | Refusal::EndpointTakesVersion1 => false,
+            Refusal::NotLent | Refusal::NotRelabelled | Refusal::EndpointTakesVersion1 => false,
             _ => self.status().0 < 500,
         }
     }
@@ -218,6 +223,7 @@ impl Refusal {
             | Refusal::HoldDirFailed
             | Refusal::CopiesUnreadable
             | Refusal::NotLent
+            | Refusal::NotRelabelled
             | Refusal::HoldFull => Persistence::KeepAlive,
         }
     }

@@ -17,6 +17,7 @@ pub mod labels;
 pub mod points;
 pub mod protobuf;
 pub mod protocol;
+pub mod relabelled;
 pub mod replica_labels;
 pub mod samples;
 pub mod selection;

@@ -266,8 +266,8 @@ fn the_page_leads_from_the_operators_stanza_to_a_pod_that_starts_with_the_certif
 fn a_value_that_would_stop_the_pod_fails_the_installation() {
     for (value, words) in [
         (
-            "remoteWrite[0].writeRelabelConfigs[0].action=drop",
-            "writeRelabelConfigs would change the data",
+            "remoteWrite[0].writeRelabelConfigs[0].action=dorp",
+            "writeRelabelConfigs[0].action is no action",
         ),
         ("remoteWrite[0].basicAuht.username=a", "remoteWrite[0].basicAuht is no key"),
         ("remoteWrite[0].tlsConfig.servrName=a", "tlsConfig.servrName is no key"),

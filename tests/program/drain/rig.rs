@@ -240,6 +240,7 @@ fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
         history: AnswerHistory::default(),
         credentials: None,
         loan_rules: None,
+        relabelling: Default::default(),
         secret_files: Default::default(),
         way_out: Default::default(),
         redirects: Redirects::default(),

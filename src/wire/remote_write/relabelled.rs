@@ -1,0 +1,174 @@
+//! Writes a request again with other labels, and without some series.
+//!
+//! Points are copied byte for byte. Version 2 gets a new table of symbols: the old one would still show
+//! the endpoint the names and values that were dropped. The metadata entries of version 1 have no labels, and
+//! stay, as they do in Prometheus.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use super::error::BodyError;
+use super::labels::{
+    LABELS_MAX, REQUEST_SYMBOL, SERIES_LABELS, Symbols, each_label, put_all_but_labels, put_label,
+};
+use super::points::after_labels;
+use super::protobuf::{FieldValue, Fields, put_bytes, put_int64, put_varint};
+use super::protocol::{Point, Protocol};
+use super::selection::count_points;
+
+/// The field of a version 2 series with its metadata, and the fields of that which refer to symbols.
+const SERIES_METADATA: u32 = 5;
+const METADATA_REFERENCES: [u32; 2] = [3, 4];
+/// The labels, written out before and after the rules, may take so many times `--max-decoded`. Version 2
+/// saves about a factor of ten on them.
+const EXPANSION_MAX: usize = 32;
+
+/// A label's name and value, from the message or from a rule.
+pub type ChangedLabel<'m> = (Cow<'m, [u8]>, Cow<'m, [u8]>);
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Relabelled {
+    /// Empty if nothing is left.
+    pub message: Vec<u8>,
+    /// The samples and histograms of the dropped series.
+    pub dropped_samples: u64,
+}
+
+/// Calls `apply` with the labels of each series. It changes them, and returns whether the series stays.
+pub fn relabelled<'m>(
+    protocol: Protocol,
+    message: &'m [u8],
+    decoded_bytes_max: usize,
+    mut apply: impl FnMut(&mut Vec<ChangedLabel<'m>>) -> bool,
+) -> Result<Relabelled, BodyError> {
+    let mut table = SymbolTable {
+        old: (message, &Symbols::of(protocol, message)?),
+        numbers: HashMap::new(),
+        fields: Vec::new(),
+        bytes_left: decoded_bytes_max.saturating_mul(EXPANSION_MAX),
+    };
+    let (mut out, mut entry, mut labels, mut dropped_samples) =
+        (Vec::new(), Vec::new(), Vec::new(), 0);
+    let mut fields = Fields::of(message);
+    while let Some((number, value, whole)) = fields.next_with_bytes().transpose()? {
+        if number != protocol.series_field() {
+            out.extend_from_slice(if protocol.is_metadata(number) { whole } else { b"" });
+            continue;
+        }
+        let series = value.bytes()?;
+        table.read_labels(protocol, series, &mut labels)?;
+        if !apply(&mut labels) {
+            dropped_samples += count_points(protocol, series)?.0 as u64;
+            continue;
+        }
+        entry.clear();
+        match protocol {
+            Protocol::V1 => {
+                labels.iter().for_each(|(name, value)| put_label(&mut entry, name, value));
+                put_all_but_labels(&mut entry, after_labels(series))?;
+            }
+            Protocol::V2 => table.put_series(&mut entry, &mut labels, series)?,
+        }
+        put_bytes(&mut out, number, &entry);
+        // Rules may add labels, but must not multiply the memory that a request takes.
+        if (out.len() + table.fields.len()) / 4 > decoded_bytes_max {
+            return Err(BodyError::LabelsTooLong);
+        }
+    }
+    out.splice(..0, table.fields);
+    Ok(Relabelled { message: out, dropped_samples })
+}
+
+/// The symbols of the old message and of the new one. Version 1 has none.
+struct SymbolTable<'m, 's> {
+    old: (&'m [u8], &'s Symbols),
+    numbers: HashMap<Cow<'m, [u8]>, u64>,
+    /// The new symbols, encoded.
+    fields: Vec<u8>,
+    /// Bounds the work on a message that refers to one long symbol again and again.
+    bytes_left: usize,
+}
+
+impl<'m> SymbolTable<'m, '_> {
+    fn read_labels(
+        &mut self,
+        protocol: Protocol,
+        series: &'m [u8],
+        labels: &mut Vec<ChangedLabel<'m>>,
+    ) -> Result<(), BodyError> {
+        labels.clear();
+        each_label(protocol, series, self.old, |(name, value)| {
+            if labels.len() == LABELS_MAX {
+                return Err(BodyError::TooManyLabels);
+            }
+            labels.push((name.into(), value.into()));
+            self.spend(name.len() + value.len())
+        })
+    }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), BodyError> {
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(BodyError::LabelsTooLong)?;
+        Ok(())
+    }
+
+    fn put_series(
+        &mut self,
+        out: &mut Vec<u8>,
+        labels: &mut Vec<ChangedLabel<'m>>,
+        series: &'m [u8],
+    ) -> Result<(), BodyError> {
+        self.put_labels(out, labels);
+        let (mut fields, mut inner) = (Fields::of(series), Vec::new());
+        while let Some((number, value, whole)) = fields.next_with_bytes().transpose()? {
+            inner.clear();
+            if Protocol::V2.point(number) == Some(Point::Exemplar) {
+                self.read_labels(Protocol::V2, value.bytes()?, labels)?;
+                self.put_labels(&mut inner, labels);
+                put_all_but_labels(&mut inner, value.bytes()?)?;
+                put_bytes(out, number, &inner);
+            } else if number == SERIES_METADATA {
+                self.put_metadata(&mut inner, value.bytes()?)?;
+                put_bytes(out, number, &inner);
+            } else if number != SERIES_LABELS {
+                out.extend_from_slice(whole);
+            }
+        }
+        Ok(())
+    }
+
+    fn put_labels(&mut self, out: &mut Vec<u8>, labels: &mut Vec<ChangedLabel<'m>>) {
+        let mut packed = Vec::with_capacity(4 * labels.len());
+        labels
+            .drain(..)
+            .flat_map(<[_; 2]>::from)
+            .for_each(|text| put_varint(&mut packed, self.number(text)));
+        put_bytes(out, SERIES_LABELS, &packed);
+    }
+
+    fn put_metadata(&mut self, out: &mut Vec<u8>, metadata: &[u8]) -> Result<(), BodyError> {
+        let mut fields = Fields::of(metadata);
+        while let Some((number, value, whole)) = fields.next_with_bytes().transpose()? {
+            match value {
+                FieldValue::Varint(reference) if METADATA_REFERENCES.contains(&number) => {
+                    let text = self.old.1.symbol(self.old.0, reference)?.bytes();
+                    self.spend(text.len())?;
+                    put_int64(out, number, self.number(text.into()).cast_signed());
+                }
+                _ => out.extend_from_slice(whole),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a text's number in the new table, whose first symbol is the empty one.
+    fn number(&mut self, text: Cow<'m, [u8]>) -> u64 {
+        if self.numbers.is_empty() && !text.is_empty() {
+            self.number(Cow::Borrowed(b""));
+        }
+        let next = self.numbers.len() as u64;
+        *self.numbers.entry(text).or_insert_with_key(|text| {
+            put_bytes(&mut self.fields, REQUEST_SYMBOL, text);
+            next
+        })
+    }
+}
