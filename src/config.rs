@@ -23,6 +23,7 @@ mod remote_write;
 mod section;
 mod sources;
 pub mod tls;
+mod unset;
 pub mod web;
 mod yaml;
 

@@ -16,7 +16,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use rustls::{ClientConnection, StreamOwned};
 
-use crate::tls::files::{ClientTlsFiles, ServerVerification, client_config};
+use crate::tls::files::{ClientTlsFiles, Pem, ServerVerification, client_config};
 use crate::tls::versions::TlsVersions;
 use crate::tls::{ClientTls, server_name};
 use crate::wire::http::answer::{self, AnswerFraming, ParsedAnswer, RequestMethod};
@@ -212,7 +212,12 @@ pub fn tls_to(
     certificate: Option<(PathBuf, PathBuf)>,
 ) -> io::Result<ClientTls> {
     let (verification, versions) = (ServerVerification::Required, TlsVersions::default());
-    let files = ClientTlsFiles { authority: ca_file, certificate, verification, versions };
+    let files = ClientTlsFiles {
+        authority: ca_file.map(Pem::File),
+        certificate: certificate.map(Pem::files),
+        verification,
+        versions,
+    };
     let mut config = client_config(&files).map_err(|faults| {
         let faults: Vec<String> = faults.into_iter().map(|fault| fault.problem).collect();
         io::Error::other(faults.join(", "))

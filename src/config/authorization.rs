@@ -3,10 +3,8 @@
 use super::faults::Faults;
 use super::named_files::{NamedFiles, read_password};
 use super::section::{RefusedKey, Section};
-use crate::base::secret::Secret;
 use crate::cli::Cli;
 use crate::credentials::secret_source::HeaderSource;
-use crate::http_client::basic_auth;
 
 /// Prometheus' keys under `basic_auth` that are not supported, with their error messages.
 const REFUSED_BASIC: &[RefusedKey] = &[
@@ -107,7 +105,7 @@ fn of_basic_auth(
     );
     let password = named.secret(section, ["password", "password_file"], faults);
     if section.node("username").is_none() && section.node("username_file").is_none() {
-        section.fault("username", "is missing", faults);
+        section.fault("username", "is missing: write '' for an empty one", faults);
     }
     let user = named.secret(section, ["username", "username_file"], faults)?;
     if user.text().contains(':') {

@@ -3,7 +3,6 @@
 use super::issuer::IssuerSetting;
 use super::queue::{Delivery, OutOfOrder};
 use super::tls::TlsSetting;
-use crate::base::secret::Secret;
 use crate::base::time::Millis;
 use crate::base::word::split_list;
 use crate::config::faults::Faults;
@@ -111,7 +110,7 @@ impl EndpointSetting {
     /// Returns `None` if there is nothing to lend, or senders can't choose the path.
     pub fn loan_rules(&self) -> Option<LoanRules> {
         let EndpointPath::Prefix(prefix) = &self.mount.path else { return None };
-        let has_client_certificate = self.tls.as_ref().is_some_and(|it| it.cert_file.is_some());
+        let has_client_certificate = self.tls.as_ref().is_some_and(|it| it.pems()[1].is_some());
         let has_credentials = has_client_certificate
             || self.authorization.is_some()
             || self.issuer.is_some()

@@ -8,7 +8,7 @@ use super::tls::TlsSettingFault;
 use crate::base::word::split_list;
 use crate::cli::Cli;
 use crate::cluster::io::etcd_client::{EtcdConfig, EtcdLogin, EtcdTls};
-use crate::tls::files::{ClientTlsFiles, ServerVerification, client_config};
+use crate::tls::files::{ClientTlsFiles, Pem, ServerVerification, client_config};
 use crate::tls::versions::TlsVersions;
 use crate::wire::http::url::redacted;
 
@@ -136,8 +136,8 @@ fn login(cli: &Cli, faults: &mut Faults) -> Option<EtcdLogin> {
 /// Reads the TLS files only to report errors. They are read again at startup.
 fn check_tls_files(tls: &EtcdTls, faults: &mut Faults) {
     let files = ClientTlsFiles {
-        authority: tls.ca_file.clone(),
-        certificate: tls.certificate.clone(),
+        authority: tls.ca_file.clone().map(Pem::File),
+        certificate: tls.certificate.clone().map(Pem::files),
         verification: ServerVerification::Required,
         versions: TlsVersions::default(),
     };

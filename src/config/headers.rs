@@ -3,7 +3,8 @@
 use super::faults::Faults;
 use super::section::{Section, missing_separator, text};
 use crate::base::limits::ADDED_HEADER_BYTES_MAX;
-use crate::base::secret::Secret;
+use crate::config::named_files::NamedFiles;
+use crate::config::section::texts;
 use crate::credentials::secret_source::HeaderSource;
 use crate::wire::http::rewrite::{RELAY_TOKEN_HEADER, is_hop_by_hop};
 
@@ -26,10 +27,11 @@ const RESERVED: &[(&str, &str)] = &[
 /// Error message for an attempt to configure a header that describes the request body.
 const FRAMING: &str = "can't be set: it describes the body that the source sends";
 
-/// Reads an endpoint's `headers`. The length of `credentials` counts towards their size limit.
+/// Reads an endpoint's `headers` and `http_headers`. The length of `credentials` counts towards their size limit.
 pub fn headers(
     section: &Section<'_>,
     credentials: Option<&HeaderSource>,
+    named: &NamedFiles,
     faults: &mut Faults,
 ) -> Vec<(String, HeaderSource)> {
     let mut found: Vec<(String, HeaderSource)> = Vec::new();
@@ -59,9 +61,46 @@ pub fn headers(
             break;
         }
     }
+    for (name, value) in http_headers(section, named, faults) {
+        bytes += name.len() + value.value().0.len() + b": \r\n".len();
+        found.push((name, value));
+    }
     if bytes > ADDED_HEADER_BYTES_MAX {
         let what = format!("take more than {ADDED_HEADER_BYTES_MAX} bytes, with the credentials");
         section.fault("headers", what, faults);
+    }
+    found
+}
+
+/// Reads `http_headers`. As in Prometheus, each value makes a line of its own.
+fn http_headers(
+    endpoint: &Section<'_>,
+    named: &NamedFiles,
+    faults: &mut Faults,
+) -> Vec<(String, HeaderSource)> {
+    const KEYS: [&str; 3] = ["values", "secrets", "files"];
+    let Some(all) = endpoint.section("http_headers", faults) else { return Vec::new() };
+    let mut found = Vec::new();
+    for (name, node) in all.pairs() {
+        if let Some(why) = why_header_is_reserved(&name.text) {
+            all.fault(&name.text, why, faults);
+            continue;
+        }
+        let Some(header) = Section::open(node, all.path(&name.text), faults) else { continue };
+        header.reject_unknown_keys(&KEYS, &[], faults);
+        for (key, path) in KEYS.map(|key| (key, header.path(key))) {
+            for text in header.node(key).map(|it| texts(it, &path, faults)).unwrap_or_default() {
+                let value = if key == "files" {
+                    named.secret_in(&text, &path, faults)
+                } else {
+                    Some(text.as_str().into())
+                };
+                if value.as_ref().is_some_and(|it| !is_value(it.text())) {
+                    faults.add(&path, "is empty, or holds what a header can't carry");
+                }
+                found.extend(value.map(|it| (name.text.clone(), HeaderSource::plain(it))));
+            }
+        }
     }
     found
 }

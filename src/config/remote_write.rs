@@ -19,13 +19,16 @@ use crate::base::time::Millis;
 use crate::config::endpoint::lent_paths;
 use crate::config::relabel;
 use crate::config::section::texts;
+use crate::config::unset::without_unset;
+use crate::credentials::secret_source::HeaderSource;
 use crate::wire::http::rewrite::EndpointPath;
-use crate::wire::http::url::{Url, UrlFault, redacted};
+use crate::wire::http::url::{Url, redacted, split_login};
 
 const KEYS: &[&str] = &[
     "url",
     "name",
     "headers",
+    "http_headers",
     "basic_auth",
     "authorization",
     "bearer_token",
@@ -67,7 +70,6 @@ const WITHOUT_EFFECT: &[(&str, &[&str])] = &[
 const REFUSED: &[RefusedKey] = &[
     ("convert_nhcb_to_classic", SENDER_ONLY_REASON),
     ("google_iam", "is not supported: Google Cloud takes no remote write"),
-    ("http_headers", "is not supported: use headers"),
     ("enable_http2", "is neither true nor false"),
 ];
 
@@ -92,12 +94,16 @@ pub fn endpoints(
     let mut endpoints: Vec<EndpointSetting> = Vec::new();
     for (index, item) in items.iter().enumerate() {
         let path = format!("remote_write[{index}]");
-        let Some(section) = Section::open(item, path, faults) else {
+        let item = without_unset(item);
+        let Some(section) = Section::open(&item, path, faults) else {
             // A placeholder keeps the indices of the other endpoints right.
             endpoints.push(EndpointSetting::placeholder());
             continue;
         };
-        let endpoint = endpoint(&section, timeout, named, faults);
+        let mut endpoint = endpoint(&section, timeout, named, faults);
+        if !section.has("name") {
+            number_name(&mut endpoint, &endpoints);
+        }
         for before in &endpoints {
             reject_duplicates(&section, &endpoint, before, faults);
         }
@@ -129,7 +135,16 @@ fn endpoint(
         faults.warn_at(key.line, format_args!("{}: {what}", section.path("azuread")));
     }
     let authorization = authorization::from_section(section, named, faults);
-    let headers = headers(section, authorization.as_ref(), faults);
+    let has_issuer = issuer::KEYS.iter().any(|key| section.has(key));
+    if at.authorization.is_some() && (authorization.is_some() || has_issuer) {
+        section.fault(
+            "url",
+            "has a login, which excludes other credentials: give one of them",
+            faults,
+        );
+    }
+    let authorization = authorization.or(at.authorization.clone());
+    let headers = headers(section, authorization.as_ref(), named, faults);
     let wait = section.text("remote_timeout", faults);
     let remote_timeout = faults.duration(&section.path("remote_timeout"), &wait, timeout.0);
     if wait.is_some() {
@@ -197,15 +212,17 @@ fn endpoint_at_url(section: &Section<'_>, faults: &mut Faults) -> EndpointSettin
     }
     let Some(text) = section.text("url", faults) else { return EndpointSetting::placeholder() };
     let text = text.trim();
-    let why = match Url::parse(text) {
+    let (login, bare) = split_login(text);
+    let why = match Url::parse(&bare) {
         Ok(url) => {
             let place = match url.path.as_str() {
                 "" | "/" => EndpointPath::default(),
                 path => EndpointPath::Fixed(path.into()),
             };
-            return EndpointSetting::at(text, url, place);
+            let authorization =
+                login.map(|both| HeaderSource::Basic(both.map(|it| it.as_str().into())));
+            return EndpointSetting { authorization, ..EndpointSetting::at(text, url, place) };
         }
-        Err(UrlFault::Credentials) => "holds credentials: use basic_auth".to_owned(),
         Err(why) => why.to_string(),
     };
     section.fault("url", format_args!("'{}' {why}", redacted(text)), faults);
@@ -228,8 +245,18 @@ fn endpoint_tls(
 ) -> TlsSetting {
     let setting = section.section("tls_config", faults).map(|own| tls(&own, named, faults));
     let setting = setting.unwrap_or_default();
-    if needs_tls(&setting) && at.tls.is_none() && !at.url.is_empty() {
-        section.fault("tls_config", "is of no use: the url is not https", faults);
+    if let Some((key, _)) = section.pair("tls_config")
+        && needs_tls(&setting)
+        && at.tls.is_none()
+        && !at.url.is_empty()
+    {
+        faults.warn_at(
+            key.line,
+            format_args!(
+                "{}: no effect unless the endpoint redirects: the url is not https",
+                section.path("tls_config")
+            ),
+        );
     }
     setting
 }
@@ -238,6 +265,18 @@ fn endpoint_tls(
 pub fn reject_short_timeout(flag: &str, timeout: Millis, faults: &mut Faults) {
     if timeout < Millis(1000) {
         faults.add(flag, "is shorter than 1s");
+    }
+}
+
+/// Calls further unnamed endpoints on one host `host:port#2` and so on. An exact repetition keeps its
+/// name, and so is refused, as in Prometheus.
+fn number_name(endpoint: &mut EndpointSetting, before: &[EndpointSetting]) {
+    let host = endpoint.name.clone();
+    for number in 2.. {
+        if !before.iter().any(|it| it.name == endpoint.name && it != endpoint) || host.is_empty() {
+            return;
+        }
+        endpoint.name = format!("{host}#{number}");
     }
 }
 
@@ -251,7 +290,7 @@ fn reject_duplicates(
     if endpoint.name == before.name && !endpoint.name.is_empty() {
         let what = match section.node("name") {
             Some(_) => "is the name of another endpoint too",
-            None => "is the host of another endpoint too: give it a name",
+            None => "has an entry with the same settings already",
         };
         section.fault("name", format_args!("'{}' {what}", endpoint.name), faults);
     }

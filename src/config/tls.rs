@@ -8,10 +8,11 @@ use std::path::PathBuf;
 use super::faults::Faults;
 use super::named_files::NamedFiles;
 use super::section::{RefusedKey, Section};
+use crate::base::secret::Secret;
 use crate::cli::Cli;
 use crate::tls::files::{
-    ClientTlsFiles, ServerVerification, TlsFile, TlsFileFault, client_config, read_certificates,
-    read_key,
+    ClientTlsFiles, Pem, ServerVerification, TlsFile, TlsFileFault, client_config,
+    read_certificates, read_key,
 };
 use crate::tls::versions::TlsVersions;
 use crate::tls::{ClientTls, server_name};
@@ -24,6 +25,8 @@ pub struct TlsSetting {
     /// Client certificate with its chain.
     pub cert_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
+    /// The texts of `ca`, `cert` and `key`, each in place of its file.
+    pub inline: [Option<Secret>; 3],
     /// Name in the endpoint's certificate; the host of the URL unless given.
     pub server_name: Option<String>,
     /// Accepts any certificate of the endpoint.
@@ -41,6 +44,14 @@ pub struct TlsSettingFault {
 }
 
 impl TlsSetting {
+    /// Returns the CA, the client certificate and its key.
+    pub fn pems(&self) -> [Option<Pem>; 3] {
+        let files = [&self.ca_file, &self.cert_file, &self.key_file];
+        std::array::from_fn(|at| {
+            self.inline[at].clone().map(Pem::Inline).or(files[at].clone().map(Pem::File))
+        })
+    }
+
     /// Reads the files for an endpoint with this host. On failure, returns every fault.
     pub fn client(&self, host: &str) -> Result<ClientTls, Vec<TlsSettingFault>> {
         let mut faults = Vec::new();
@@ -54,7 +65,8 @@ impl TlsSetting {
             }
         }
         // Check a certificate without a key, or the reverse, too, so that all errors are reported.
-        let lone = match (&self.cert_file, &self.key_file) {
+        let [authority, certificate, key] = self.pems();
+        let lone = match (&certificate, &key) {
             (Some(file), None) => {
                 add("cert_file", "has no key beside it".to_owned());
                 read_certificates(TlsFile::Certificate, file).err()
@@ -67,8 +79,8 @@ impl TlsSetting {
         };
         faults.extend(lone.map(Into::into));
         let files = ClientTlsFiles {
-            authority: self.ca_file.clone(),
-            certificate: self.cert_file.clone().zip(self.key_file.clone()),
+            authority,
+            certificate: certificate.zip(key),
             verification: if self.insecure_skip_verify {
                 ServerVerification::Skipped
             } else {
@@ -82,6 +94,13 @@ impl TlsSetting {
             }
             (Ok(_), _) => {}
             (Err(found), _) => faults.extend(found.into_iter().map(Into::into)),
+        }
+        for fault in &mut faults {
+            let mut inline =
+                INLINE_KEYS.iter().zip(&self.inline).filter(|(_, text)| text.is_some());
+            fault.key = inline
+                .find(|(key, _)| fault.key.strip_suffix("_file") == Some(key))
+                .map_or(fault.key, |it| it.0);
         }
         Err(faults)
     }
@@ -112,7 +131,7 @@ pub fn from_flags(cli: &Cli, https_host: Option<&str>, faults: &mut Faults) -> O
         key_file: path(&cli.remote_key_file),
         server_name: cli.remote_server_name.clone(),
         insecure_skip_verify: cli.remote_insecure_skip_verify == Some(true),
-        versions: TlsVersions::default(),
+        ..TlsSetting::default()
     };
     for fault in setting.client(host).err().unwrap_or_default() {
         faults.add(&format!("--remote-{}", fault.key.replace('_', "-")), fault.what);
@@ -144,14 +163,13 @@ const KEYS: &[&str] = &[
     MAX_VERSION,
 ];
 
+const INLINE_KEYS: [&str; 3] = ["ca", "cert", "key"];
+
 pub const MIN_VERSION: &str = "min_version";
 pub const MAX_VERSION: &str = "max_version";
 
 /// Prometheus' keys under `tls_config` that are not supported, with their error messages.
 const REFUSED: &[RefusedKey] = &[
-    ("ca", "is not read from here: put it into a file, and use ca_file"),
-    ("cert", "is not read from here: put it into a file, and use cert_file"),
-    ("key", "is not read from here: put it into a file, and use key_file"),
     ("ca_ref", "is not supported: use ca_file"),
     ("cert_ref", "is not supported: use cert_file"),
     ("key_ref", "is not supported: use key_file"),
@@ -163,7 +181,8 @@ pub fn versions(section: &Section<'_>, faults: &mut Faults) -> TlsVersions {
         let text = section.text(key, faults);
         let known = [("TLS12", 12), ("TLS13", 13), ("TLS10", 10), ("TLS11", 11)];
         let version = faults.choice(&section.path(key), &text, &known);
-        if version < 12 {
+        // A lower minimum only permits what we never do.
+        if version < 12 && key == MAX_VERSION {
             section.fault(key, "is too old: only TLS12 and TLS13 are spoken", faults);
         }
         if text.is_some() { version } else { default }
@@ -181,13 +200,17 @@ pub fn versions(section: &Section<'_>, faults: &mut Faults) -> TlsVersions {
 
 /// Returns whether a setting names a file or a host, which only TLS can use.
 pub fn needs_tls(setting: &TlsSetting) -> bool {
-    let TlsSetting { ca_file, cert_file, key_file, server_name, .. } = setting;
-    [ca_file, cert_file, key_file].iter().any(|file| file.is_some()) || server_name.is_some()
+    setting.pems().iter().any(Option::is_some) || setting.server_name.is_some()
 }
 
 /// Reads a `tls_config`, but not the files that it names.
 pub fn tls(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> TlsSetting {
-    section.reject_unknown_keys(KEYS, REFUSED, faults);
+    section.reject_unknown_keys(&[KEYS, &INLINE_KEYS].concat(), REFUSED, faults);
+    for key in
+        INLINE_KEYS.iter().filter(|key| section.has(key) && section.has(&format!("{key}_file")))
+    {
+        section.fault(key, format_args!("excludes {key}_file: give one of them"), faults);
+    }
     let mut file = |key: &str| section.text(key, faults).map(|text| named.path(&text));
     let (ca_file, cert_file, key_file) = (file("ca_file"), file("cert_file"), file("key_file"));
     let skips = section.text("insecure_skip_verify", faults);
@@ -195,6 +218,7 @@ pub fn tls(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Tl
         ca_file,
         cert_file,
         key_file,
+        inline: INLINE_KEYS.map(|key| section.optional(key, faults).map(Secret)),
         server_name: section.text("server_name", faults),
         insecure_skip_verify: faults.choice(
             &section.path("insecure_skip_verify"),

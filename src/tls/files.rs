@@ -1,4 +1,4 @@
-//! Certificates and keys, read from PEM files once per start or reload.
+//! Certificates and keys, read from PEM.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 
+use x509_cert::Certificate;
+use x509_cert::der::{Decode, Encode};
+
+use crate::base::secret::Secret;
 use crate::runtime::named_file;
 use crate::tls::verify::{InsecureVerifier, TrustedVerifier};
 use crate::tls::versions::TlsVersions;
@@ -20,11 +24,32 @@ use crate::tls::versions::TlsVersions;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientTlsFiles {
     /// Trusted certificates, by default those of the system.
-    pub authority: Option<PathBuf>,
-    /// Our certificate chain, and the file of its key.
-    pub certificate: Option<(PathBuf, PathBuf)>,
+    pub authority: Option<Pem>,
+    /// Our certificate chain, and its key.
+    pub certificate: Option<(Pem, Pem)>,
     pub verification: ServerVerification,
     pub versions: TlsVersions,
+}
+
+/// The place of certificates or of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Pem {
+    File(PathBuf),
+    /// The text stands in the configuration.
+    Inline(Secret),
+}
+
+impl Pem {
+    pub fn files((certificate, key): (PathBuf, PathBuf)) -> (Pem, Pem) {
+        (Pem::File(certificate), Pem::File(key))
+    }
+
+    fn read(&self) -> std::io::Result<Vec<u8>> {
+        match self {
+            Pem::File(path) => named_file::read(path),
+            Pem::Inline(text) => Ok(text.0.clone().into()),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +75,12 @@ pub struct TlsFileFault {
 }
 
 impl TlsFileFault {
-    pub fn new(file: TlsFile, path: &Path, what: &dyn fmt::Display) -> TlsFileFault {
-        TlsFileFault { file, problem: format!("'{}': {what}", path.display()) }
+    pub fn new(file: TlsFile, pem: &Pem, what: &dyn fmt::Display) -> TlsFileFault {
+        let problem = match pem {
+            Pem::File(file) => format!("'{}': {what}", file.display()),
+            Pem::Inline(_) => what.to_string(),
+        };
+        TlsFileFault { file, problem }
     }
 }
 
@@ -88,7 +117,7 @@ fn verifier(
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsFileFault> {
     let given = match &files.authority {
-        Some(path) => Some((path, read_certificates(TlsFile::Authority, path)?)),
+        Some(pem) => Some((pem, read_certificates(TlsFile::Authority, pem)?)),
         None => None,
     };
     if files.verification == ServerVerification::Skipped {
@@ -96,9 +125,9 @@ fn verifier(
     }
     let mut roots = RootCertStore::empty();
     let given = match given {
-        Some((path, given)) => {
+        Some((pem, given)) => {
             for certificate in &given {
-                let bad = |error| TlsFileFault::new(TlsFile::Authority, path, &error);
+                let bad = |_| TlsFileFault::new(TlsFile::Authority, pem, &NOT_X509);
                 roots.add(certificate.clone()).map_err(bad)?;
             }
             given
@@ -118,48 +147,52 @@ fn verifier(
 
 /// Reads a certificate chain and its key, and checks that they belong together.
 pub fn read_certified_key(
-    chain_path: &Path,
-    key_path: &Path,
+    chain_pem: &Pem,
+    key_pem: &Pem,
     provider: &CryptoProvider,
 ) -> Result<SingleCertAndKey, Vec<TlsFileFault>> {
-    let chain = read_certificates(TlsFile::Certificate, chain_path);
-    let (chain, key) = match (chain, read_key(key_path)) {
+    let chain = read_certificates(TlsFile::Certificate, chain_pem);
+    let (chain, key) = match (chain, read_key(key_pem)) {
         (Ok(chain), Ok(key)) => (chain, key),
         (chain, key) => return Err([chain.err(), key.err()].into_iter().flatten().collect()),
     };
-    let fault = match CertifiedKey::from_der(chain, key, provider) {
-        Ok(both) => return Ok(both.into()),
-        Err(rustls::Error::InconsistentKeys(_)) => {
-            let what = "is not the key of the certificate";
-            TlsFileFault::new(TlsFile::Key, key_path, &what)
+    let of_key = |what: &str| vec![TlsFileFault::new(TlsFile::Key, key_pem, &what)];
+    let key = provider.key_provider.load_private_key(key);
+    let key = key.map_err(|_| {
+        of_key("is no key of a supported kind: RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
+    })?;
+    let both = CertifiedKey::new(chain, key);
+    let is_match = match both.keys_match() {
+        // rustls reads only version 3, and `openssl x509 -req` has long made version 1.
+        Err(rustls::Error::InvalidCertificate(_)) => {
+            let public = Certificate::from_der(&both.cert[0])
+                .and_then(|it| it.tbs_certificate().subject_public_key_info().to_der());
+            let public = public
+                .map_err(|_| vec![TlsFileFault::new(TlsFile::Certificate, chain_pem, &NOT_X509)])?;
+            both.key.public_key().is_some_and(|it| *it == *public)
         }
-        Err(rustls::Error::InvalidCertificate(error)) => {
-            TlsFileFault::new(TlsFile::Certificate, chain_path, &error)
-        }
-        Err(error) => TlsFileFault::new(TlsFile::Key, key_path, &error),
+        matched => matched.is_ok(),
     };
-    Err(vec![fault])
+    if is_match { Ok(both.into()) } else { Err(of_key("is not the key of the certificate")) }
 }
 
 /// Reads all certificates of a file, at least one.
 pub fn read_certificates(
     file: TlsFile,
-    path: &Path,
+    pem: &Pem,
 ) -> Result<Vec<CertificateDer<'static>>, TlsFileFault> {
-    let bytes = named_file::read(path).map_err(|error| TlsFileFault::new(file, path, &error))?;
+    let bytes = pem.read().map_err(|error| TlsFileFault::new(file, pem, &error))?;
     match CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if found.is_empty() => {
-            Err(TlsFileFault::new(file, path, &"holds no certificate"))
-        }
+        Ok(found) if found.is_empty() => Err(TlsFileFault::new(file, pem, &"holds no certificate")),
         Ok(found) => Ok(found),
-        Err(_) => Err(TlsFileFault::new(file, path, &NOT_PEM)),
+        Err(_) => Err(TlsFileFault::new(file, pem, &NOT_PEM)),
     }
 }
 
 /// Reads the first key of a file.
-pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileFault> {
-    let fault = |what: &dyn fmt::Display| TlsFileFault::new(TlsFile::Key, path, what);
-    let bytes = named_file::read(path).map_err(|error| fault(&error))?;
+pub fn read_key(pem: &Pem) -> Result<PrivateKeyDer<'static>, TlsFileFault> {
+    let fault = |what: &dyn fmt::Display| TlsFileFault::new(TlsFile::Key, pem, what);
+    let bytes = pem.read().map_err(|error| fault(&error))?;
     PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
         pem::Error::NoItemsFound => fault(&"holds no key, or an encrypted one"),
         _ => fault(&NOT_PEM),
@@ -168,3 +201,4 @@ pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileFault> {
 
 /// Error message for a malformed file. It never quotes the file, which may hold a private key.
 const NOT_PEM: &str = "is not PEM";
+const NOT_X509: &str = "holds a damaged certificate";

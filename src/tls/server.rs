@@ -16,7 +16,7 @@ use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-use crate::tls::files::{TlsFile, TlsFileFault, read_certificates, read_certified_key};
+use crate::tls::files::{Pem, TlsFile, TlsFileFault, read_certificates, read_certified_key};
 use crate::tls::node_certificate::{NodeCertificate, ServerCertificates};
 use crate::tls::verify::TrustedClientVerifier;
 use crate::tls::versions::TlsVersions;
@@ -75,7 +75,8 @@ pub fn server_tls(
 ) -> Result<ServerTls, Vec<TlsFileFault>> {
     let provider = Arc::new(ring::default_provider());
     let verifier = verifier(files, nodes, &provider);
-    let own = read_certified_key(&files.certificate, &files.key, &provider);
+    let (chain, key) = Pem::files((files.certificate.clone(), files.key.clone()));
+    let own = read_certified_key(&chain, &key, &provider);
     let (verifier, own) = match (verifier, own) {
         (Ok(verifier), Ok(own)) => (verifier, own),
         (verifier, own) => {
@@ -106,6 +107,7 @@ fn verifier(
     else {
         return Ok(WebPkiClientVerifier::no_client_auth());
     };
+    let path = &Pem::File(path.clone());
     let bad = |error: &dyn std::fmt::Display| TlsFileFault::new(TlsFile::Authority, path, error);
     let mut roots = RootCertStore::empty();
     let listed = read_certificates(TlsFile::Authority, path)?;

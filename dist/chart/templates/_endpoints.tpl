@@ -38,21 +38,36 @@ here, and not in the pod.
 {{- $_ := mustRegexMatch ($rule.regex | default "" | toString) "" -}}
 {{- end -}}
 
+{{/* Takes a value's path, the operator's reference to a key of a Secret or a ConfigMap, and the result. Gives the file. */}}
+{{- define "highlander.mount" -}}
+{{- $path := index . 0 -}}
+{{- $value := index . 1 -}}
+{{- $result := index . 2 -}}
+{{- $reference := $value.secret | default $value.configMap | default $value -}}
+{{- if not (and $reference.name $reference.key) -}}
+{{- fail (print $path " needs the name of a Secret, and its key") -}}
+{{- end -}}
+{{- $file := regexReplaceAll "[^a-zA-Z0-9]+" $path "-" -}}
+{{- $source := dict (ternary "configMap" "secret" (hasKey $value "configMap")) (dict "name" $reference.name "items" (list (dict "key" $reference.key "path" $file))) -}}
+{{- $_ := set $result "sources" (append $result.sources $source) -}}
+/etc/highlander-secrets/{{ $file }}
+{{- end -}}
+
 {{/* Copies the map `given`, a section of this `kind`, into `out`. */}}
 {{- define "highlander.section" -}}
 {{- $proxy := "proxy_url no_proxy proxy_from_environment proxy_connect_header" -}}
 {{- $of_sender := "queue_config metadata_config protobuf_message send_exemplars send_native_histograms failed_request_logging round_robin_dns" -}}
 {{- $sections := dict
-  "stanza" (print "url name headers basic_auth authorization bearer_token bearer_token_file tls_config follow_redirects remote_timeout enable_http2 delivery queue out_of_order retry_rate_limits lend_credentials_to write_relabel_configs sigv4 oauth2 azuread " $proxy " " $of_sender)
+  "stanza" (print "url name headers http_headers basic_auth authorization bearer_token bearer_token_file tls_config follow_redirects remote_timeout enable_http2 delivery queue out_of_order retry_rate_limits lend_credentials_to write_relabel_configs sigv4 oauth2 azuread " $proxy " " $of_sender)
   "basic_auth" "username username_file password password_file"
   "authorization" "type credentials credentials_file"
-  "tls_config" "ca_file cert_file key_file server_name insecure_skip_verify min_version max_version"
+  "tls_config" "ca cert key ca_file cert_file key_file server_name insecure_skip_verify min_version max_version"
   "rule" "action source_labels separator regex modulus target_label replacement"
   "queue" "dir max_size on_full sync max_in_flight min_backoff max_backoff on_removed"
-  "sigv4" "region access_key secret_key profile role_arn external_id service_name use_fips_sts_endpoint"
+  "sigv4" "region access_key access_key_file secret_key secret_key_file profile role_arn external_id service_name use_fips_sts_endpoint"
   "oauth2" (print "client_id client_id_file client_secret client_secret_file token_url scopes endpoint_params grant_type tls_config " $proxy)
   "azuread" "cloud scope oauth workload_identity managed_identity"
-  "oauth" "client_id client_secret tenant_id"
+  "oauth" "client_id client_secret client_secret_file tenant_id"
   "workload_identity" "client_id tenant_id token_file_path"
   "managed_identity" "client_id" -}}
 {{- $known := splitList " " (get $sections .kind) -}}
@@ -84,21 +99,33 @@ here, and not in the pod.
 {{- else if and $is_map (not $value) (has (print $key "_file") $known) -}}
 {{- /* The operator writes `ca: {}` and `cert: {}` where there is none. */ -}}
 {{- else if and $is_map (has (print $key "_file") $known) -}}
-{{- /* The operator's reference to a key of a Secret or a ConfigMap. */ -}}
-{{- $reference := $value.secret | default $value.configMap | default $value -}}
-{{- if not (and $reference.name $reference.key) -}}
-{{- fail (print $path " needs the name of a Secret, and its key") -}}
+{{- $_ := set $.out (print $key "_file") (include "highlander.mount" (list $path $value $.result)) -}}
+{{- else if and $is_map (eq $.kind "stanza") (has $key (list "headers" "http_headers")) -}}
+{{- range $name, $header := $value -}}
+{{- $section := $key -}}
+{{- if and (eq $key "headers") (kindIs "map" $header) -}}
+{{- $section = "http_headers" -}}
+{{- $header = dict "secrets" (list $header) -}}
 {{- end -}}
-{{- $file := regexReplaceAll "[^a-zA-Z0-9]+" $path "-" -}}
-{{- $source := dict (ternary "configMap" "secret" (hasKey $value "configMap")) (dict "name" $reference.name "items" (list (dict "key" $reference.key "path" $file))) -}}
-{{- $_ := set $.result "sources" (append $.result.sources $source) -}}
-{{- $_ := set $.out (print $key "_file") (print "/etc/highlander-secrets/" $file) -}}
+{{- if and (kindIs "map" $header) (kindIs "slice" $header.secrets) -}}
+{{- $given := $header.secrets -}}
+{{- $header = omit $header "secrets" -}}
+{{- range $number, $secret := $given -}}
+{{- $list := ternary "files" "secrets" (kindIs "map" $secret) -}}
+{{- if kindIs "map" $secret -}}
+{{- $secret = include "highlander.mount" (list (printf "%s.%s.%d" $path $name $number) $secret $.result) -}}
+{{- end -}}
+{{- $_ := set $header $list (append (get $header $list | default list) $secret) -}}
+{{- end -}}
+{{- end -}}
+{{- $_ := set $.out $section (set (get $.out $section | default dict) $name $header) -}}
+{{- end -}}
 {{- else if not (has $key $known) -}}
 {{- fail (print $path " is no key that Highlander takes. There are: " (join ", " $known)) -}}
 {{- else if and $is_map (hasKey $sections $key) -}}
 {{- $_ := set $.out $key dict -}}
 {{- include "highlander.section" (dict "given" $value "out" (get $.out $key) "kind" $key "path" $path "result" $.result) -}}
-{{- else if and $is_map (not (has $key (list "headers" "endpoint_params" "proxy_connect_header" "queue_config" "metadata_config"))) -}}
+{{- else if and $is_map (not (has $key (list "endpoint_params" "proxy_connect_header" "queue_config" "metadata_config"))) -}}
 {{- fail (print $path " can't refer to a Secret: write its value, and set configInSecret") -}}
 {{- else if and (eq $key "proxy_connect_header") (contains "[{" (toJson $value)) -}}
 {{- fail (print $path " can't refer to a Secret: write its values, and set configInSecret") -}}

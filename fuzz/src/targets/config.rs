@@ -89,8 +89,10 @@ fn check_head(endpoint: &EndpointSetting) {
     assert_eq!(again.target, target);
     assert_eq!(again.headers.len(), count);
     for (name, value) in &endpoint.headers {
-        let is_it =
-            again.headers.iter().any(|it| it.name == name && it.value == value.0.as_bytes());
+        let is_it = again
+            .headers
+            .iter()
+            .any(|it| it.name == name && it.value == value.value().0.as_bytes());
         assert!(is_it, "{name}");
     }
 }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::Ipv6Addr;
 
+use percent_encoding::percent_decode_str;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
     pub scheme: Scheme,
@@ -99,6 +101,17 @@ impl Url {
             query: query.to_owned(),
         })
     }
+}
+
+/// Returns the decoded user and password of a URL, if it has any, and the URL without them.
+pub fn split_login(text: &str) -> (Option<[String; 2]>, String) {
+    let (scheme, rest) = text.split_once("://").unwrap_or_default();
+    let Some(at) = rest.split(['/', '?', '#']).next().and_then(|it| it.rfind('@')) else {
+        return (None, text.into());
+    };
+    let (user, password) = rest[..at].split_once(':').unwrap_or((&rest[..at], ""));
+    let login = [user, password].map(|it| percent_decode_str(it).decode_utf8_lossy().into_owned());
+    (Some(login), format!("{scheme}://{}", &rest[at + 1..]))
 }
 
 /// Parses a port. Only digits are allowed, because `parse` would take a leading `+`.

@@ -279,7 +279,10 @@ fn a_value_that_would_stop_the_pod_fails_the_installation() {
             "remoteWrite[0].proxyConnectHeader.Key[0].name=a",
             "proxyConnectHeader can't refer to a Secret",
         ),
-        ("remoteWrite[0].sigv4.accessKey.name=aws", "accessKey can't refer to a Secret"),
+        (
+            "remoteWrite[0].sigv4.accessKey.name=aws",
+            "accessKey needs the name of a Secret, and its key",
+        ),
         ("config.hold_windw=1m", "config.hold_windw is no key"),
         ("config.remote=storage:8428", "config.remote must begin with http://"),
         ("config.remote_user=ann", "config.remote_user needs config.remote"),

@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use highlander::base::limits::ADMIN_CONNECTIONS_MAX;
 use highlander::config::web;
-use highlander::tls::files::{ClientTlsFiles, ServerVerification, client_config};
+use highlander::tls::files::{ClientTlsFiles, Pem, ServerVerification, client_config};
 use highlander::tls::server_name;
 use highlander::tls::versions::TlsVersions;
 use rustls::{ClientConnection, StreamOwned};
@@ -78,8 +78,8 @@ fn only_users_see_and_steer_and_what_they_steer_bears_their_name() {
 fn trusting(authority: &Authority, certificate: Option<(PathBuf, PathBuf)>) -> ClientTlsFiles {
     let authority = authority.ca_file().map(Into::into);
     ClientTlsFiles {
-        authority,
-        certificate,
+        authority: authority.map(Pem::File),
+        certificate: certificate.map(Pem::files),
         verification: ServerVerification::Required,
         versions: TlsVersions::default(),
     }
@@ -202,7 +202,7 @@ fn a_fault_of_the_file_is_reported_with_its_line() {
         ("tls_server_config:\n  cert_file: ours.pem\n".to_owned(), 1, "key_file: is needed"),
         (good.replace("ours.key", "none.key"), 3, "No such file"),
         (good.replace("ours.key", "ours.pem"), 3, "holds no key"),
-        (with("  min_version: TLS10\n"), 4, "only TLS12 and TLS13"),
+        (with("  max_version: TLS10\n"), 4, "only TLS12 and TLS13"),
         (with("  min_version: TLS13\n  max_version: TLS12\n"), 5, "older than min_version"),
         (with("  client_auth_type: RequireAnyClientCert\n"), 4, "RequireAndVerifyClientCert"),
         (with("  client_auth_type: RequireAndVerifyClientCert\n"), 4, "needs a client_ca_file"),

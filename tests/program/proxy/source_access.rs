@@ -13,7 +13,7 @@ use base64::prelude::BASE64_STANDARD;
 use highlander::base::limits::PASSWORDS_WAITING_PER_ADDRESS_MAX;
 use highlander::base::time::UnixMillis;
 use highlander::runtime::metrics::Counter;
-use highlander::tls::files::{ClientTlsFiles, ServerVerification, client_config};
+use highlander::tls::files::{ClientTlsFiles, Pem, ServerVerification, client_config};
 use highlander::tls::server_name;
 use highlander::tls::versions::TlsVersions;
 use highlander::wire::remote_write::protocol::Protocol;
@@ -44,8 +44,8 @@ fn asking(driver: &str, authority: &Authority, endpoint: &Endpoint, written: &st
 fn trusting(authority: &Authority, certificate: Option<(PathBuf, PathBuf)>) -> ClientTlsFiles {
     let authority = authority.ca_file().map(Into::into);
     ClientTlsFiles {
-        authority,
-        certificate,
+        authority: authority.map(Pem::File),
+        certificate: certificate.map(Pem::files),
         verification: ServerVerification::Required,
         versions: TlsVersions::default(),
     }
