@@ -119,4 +119,13 @@ mod tests {
         let all = all.map(|it| it.parse().expect("an address"));
         assert_eq!(alternating(all.to_vec()), [0, 3, 1, 4, 2].map(|it| all[it]));
     }
+
+    #[test]
+    fn an_address_that_the_name_has_lost_is_not_contained() {
+        let addresses = ResolvedAddresses { found: Arc::default(), retry: Some(bounded(1).0) };
+        for (host, is_contained) in [("127.0.0.1", true), ("127.0.0.2", false)] {
+            look_up(host, 1, &addresses.found).expect("it is an address");
+            assert_eq!(addresses.contains(([127, 0, 0, 1], 1).into()), is_contained);
+        }
+    }
 }

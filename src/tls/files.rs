@@ -1,7 +1,7 @@
 //! Certificates and keys, read from PEM.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
@@ -202,3 +202,33 @@ pub fn read_key(pem: &Pem) -> Result<PrivateKeyDer<'static>, TlsFileFault> {
 /// Error message for a malformed file. It never quotes the file, which may hold a private key.
 const NOT_PEM: &str = "is not PEM";
 const NOT_X509: &str = "holds a damaged certificate";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use base64::Engine;
+    use base64::prelude::BASE64_STANDARD;
+    use x509_cert::der::Any;
+
+    #[test]
+    fn a_certificate_of_version_1_is_taken_with_its_own_key_only() {
+        let [own, other] = [(); 2]
+            .map(|()| rcgen::generate_simple_self_signed(["a".into()]).expect("a certificate"));
+        // Version 1 lacks the first field and the extensions. Only the peer checks the signature.
+        let mut parts = Vec::<Any>::from_der(own.cert.der()).expect("a sequence");
+        let fields = parts[0].decode_as::<Vec<Any>>().expect("a sequence");
+        parts[0] = Any::encode_from(&fields[1..7].to_vec()).expect("it is short");
+        let text = BASE64_STANDARD.encode(parts.to_der().expect("it is short"));
+        let certificate = Pem::Inline(Secret(format!(
+            "-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n"
+        )));
+        let [own, other] = [own, other].map(|it| {
+            let key = Pem::Inline(Secret(it.signing_key.serialize_pem()));
+            read_certified_key(&certificate, &key, &ring::default_provider())
+                .err()
+                .map(|it| it[0].problem.clone())
+        });
+        assert_eq!((own, other.as_deref()), (None, Some("is not the key of the certificate")));
+    }
+}

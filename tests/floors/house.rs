@@ -11,7 +11,7 @@ use crate::rings::{Graph, rings};
 use crate::text::{Token, tokens};
 
 /// Modules at the crate's root, lowest first: a capability imports those before it and itself.
-const ORDER: [&str; 24] = [
+const ORDER: [&str; 25] = [
     "base",
     "wire",
     "relabel",

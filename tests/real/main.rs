@@ -26,6 +26,9 @@ mod cluster_kill;
 mod cluster_restart;
 mod cluster_steady;
 mod comeback;
+#[expect(dead_code, reason = "the simulations use the rest")]
+#[path = "../simulations/dice.rs"]
+mod dice;
 mod endpoints;
 mod failover;
 mod http;
@@ -44,6 +47,7 @@ mod prometheus;
 mod proxy;
 mod proxy_restart;
 mod recorder;
+mod relabel;
 mod release;
 mod rollout;
 mod rules;

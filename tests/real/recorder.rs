@@ -126,7 +126,7 @@ fn serve(from: TcpStream, to: SocketAddr, state: &Mutex<State>) -> io::Result<()
 }
 
 /// Reads the head and the body of a request or an answer. A chunked one ends the connection.
-fn read_message(stream: &mut BufReader<TcpStream>) -> io::Result<(String, Vec<u8>)> {
+pub fn read_message(stream: &mut BufReader<TcpStream>) -> io::Result<(String, Vec<u8>)> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if stream.read_line(&mut head)? == 0 {
@@ -143,7 +143,7 @@ fn read_message(stream: &mut BufReader<TcpStream>) -> io::Result<(String, Vec<u8
     Ok((head, body))
 }
 
-fn samples_of(body: &[u8]) -> Vec<(Labels, Recorded)> {
+pub fn samples_of(body: &[u8]) -> Vec<(Labels, Recorded)> {
     let message = snap::raw::Decoder::new().decompress_vec(body).unwrap_or_default();
     let mut all = Vec::new();
     for series in fields(&message, 1) {

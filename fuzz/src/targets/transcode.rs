@@ -6,10 +6,12 @@
 //!   reads them. Only a histogram of 2.0 may have become the samples of classic series. Its two halves together have them too.
 //! * A repaired request has the samples that it had, but for those that are counted as taken out. It has
 //!   nothing more to repair.
+//! * Relabelling that changes no label keeps all points, and one that drops all series counts all samples.
 
 use highlander::wire::remote_write::converted::ConvertedHistograms;
 use highlander::wire::remote_write::invalid_series::repair;
 use highlander::wire::remote_write::protocol::{Point, Protocol};
+use highlander::wire::remote_write::relabelled::relabelled;
 use highlander::wire::remote_write::series::SeriesHasher;
 use highlander::wire::remote_write::snappy;
 use highlander::wire::remote_write::write_request::WriteRequest;
@@ -44,12 +46,24 @@ fn check(protocol: Protocol, message: &[u8]) {
     let request = WriteRequest::new(bytes, head.len(), protocol);
     let halves = request.halves(DECODED_BYTES_MAX);
     let repaired = repair(&request, DECODED_BYTES_MAX);
+    let [kept, dropped] =
+        [true, false].map(|stays| relabelled(protocol, message, DECODED_BYTES_MAX, |_| stays));
     // The reference has no bounds, so it reads only what has passed these.
     let mut known = ConvertedHistograms::default();
     let Ok(in_version_1) = request.in_version_1(DECODED_BYTES_MAX, known.of_tenant(0)) else {
         return;
     };
     let Some(all) = points(&request) else { return };
+    if let (Ok(kept), Ok(dropped)) = (kept, dropped) {
+        assert_eq!(
+            points(&request.with_message(&kept.message).expect("it is small")).as_ref(),
+            Some(&all)
+        );
+        assert_eq!(
+            dropped.dropped_samples as usize,
+            all.iter().filter(|it| it.1 != Point::Exemplar as u8).count()
+        );
+    }
     assert_eq!(in_version_1.protocol(), Protocol::V1);
     let converted = points(&in_version_1).expect("it is well-formed");
     let histograms = |all: &[Dated]| all.iter().filter(|it| it.1 == Point::Histogram as u8).count();

@@ -172,3 +172,70 @@ impl<'m> SymbolTable<'m, '_> {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(fields: &[(u32, &[u8])]) -> Vec<u8> {
+        let mut out = Vec::new();
+        fields.iter().for_each(|(number, bytes)| put_bytes(&mut out, *number, bytes));
+        out
+    }
+
+    fn version_2(symbols: &[&str], series: &[Vec<u8>]) -> Vec<u8> {
+        let symbols = symbols.iter().map(|it| (REQUEST_SYMBOL, it.as_bytes()));
+        message(&Vec::from_iter(symbols.chain(series.iter().map(|it| (5, &it[..])))))
+    }
+
+    #[test]
+    fn version_2_keeps_histograms_exemplars_and_metadata_and_shows_no_dropped_symbol() {
+        let series = |labels: &[u8], trace: [u8; 2], help| {
+            message(&[
+                (1, labels),
+                (3, &[0x78, 9]),
+                (4, &[0x0a, 2, trace[0], trace[1], 0x18, 9]),
+                (5, &[0x08, 1, 0x18, help]),
+            ])
+        };
+        let old = version_2(
+            &["", "secret", "help", "t", "7", "n", "kept", "gone"],
+            &[series(&[5, 7], [3, 1], 1), series(&[5, 6, 1, 1], [3, 4], 2)],
+        );
+        let result = relabelled(Protocol::V2, &old, 1000, |labels| {
+            labels.truncate(1);
+            *labels[0].1 == *b"kept"
+        });
+        let message =
+            version_2(&["", "n", "kept", "t", "7", "help"], &[series(&[1, 2], [3, 4], 5)]);
+        assert_eq!(result, Ok(Relabelled { message, dropped_samples: 1 }));
+        assert_eq!(
+            relabelled(Protocol::V2, &old, 1000, |_| false).map(|it| it.message),
+            Ok(Vec::new())
+        );
+    }
+
+    #[test]
+    fn version_1_keeps_each_point_and_the_metadata() {
+        let series = |value: &[u8]| {
+            message(&[
+                (1, &message(&[(1, b"n"), (2, value)])),
+                (2, &[0x10, 1]),
+                (3, &[0x18, 1]),
+                (4, &[0x78, 2]),
+            ])
+        };
+        let [old, new] = [b"a", b"b"].map(|it| message(&[(1, &series(it)), (3, &[0x08, 1])]));
+        let result = relabelled(Protocol::V1, &old, 1000, |labels| {
+            labels[0].1 = b"b".into();
+            true
+        });
+        assert_eq!(result.map(|it| it.message), Ok(new));
+    }
+
+    #[test]
+    fn references_to_a_long_symbol_are_bounded() {
+        let old = version_2(&["", &"x".repeat(500)], &vec![message(&[(1, &[1, 1])]); 40]);
+        assert_eq!(relabelled(Protocol::V2, &old, 1000, |_| false), Err(BodyError::LabelsTooLong));
+    }
+}

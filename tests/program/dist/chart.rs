@@ -426,3 +426,49 @@ fn a_value_that_does_not_exist_is_refused() {
     let chart = documents(&read("dist/chart/Chart.yaml")).remove(0);
     assert!(chart["version"] == version && chart["appVersion"] == version);
 }
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn rules_and_secrets_of_the_operators_entry_reach_the_configuration() {
+    let values = [
+        "url=http://a/w",
+        "sigv4.accessKey.name=aws",
+        "sigv4.accessKey.key=id",
+        "sigv4.secretKey.name=aws",
+        "sigv4.secretKey.key=secret",
+        "headers.Plain=p",
+        "headers.Key.name=api",
+        "headers.Key.key=key",
+        "writeRelabelConfigs[0].action=HashMod",
+        "writeRelabelConfigs[0].sourceLabels[0]=podName",
+        "writeRelabelConfigs[0].targetLabel=t",
+        "writeRelabelConfigs[0].modulus=4",
+    ]
+    .map(|it| format!("remoteWrite[0].{it}"));
+    let all = rendered(&values.each_ref().map(String::as_str));
+    let text =
+        one_of(&all, "ConfigMap", "highlander")["data"]["highlander.yml"].as_str().expect("a text");
+    let endpoint = crate::config_file::parse(text.as_bytes(), |path| {
+        Ok(path.file_name().unwrap_or_default().display().to_string())
+    })
+    .expect("it is good")
+    .remove(0);
+    assert_eq!(
+        (&endpoint.relabel_rules[0].source_labels[..], endpoint.relabel_rules[0].modulus),
+        (&["podName".to_owned()][..], 4)
+    );
+    assert_eq!(
+        endpoint.route("").added.lines(),
+        b"Plain: p\r\nKey: remoteWrite-0-headers-Key-0\r\n"
+    );
+    for file in [
+        "remoteWrite-0-sigv4-accessKey",
+        "remoteWrite-0-sigv4-secretKey",
+        "remoteWrite-0-headers-Key-0",
+    ] {
+        assert!(
+            text.contains(file) && pod_of(&all)["volumes"].to_string().contains(file),
+            "{file}"
+        );
+    }
+}

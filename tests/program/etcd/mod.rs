@@ -16,6 +16,7 @@ use highlander::cluster::etcd_lease::LeaseEvent;
 use highlander::cluster::group_status::GroupKey;
 use highlander::cluster::io::etcd_client::{EtcdClient, EtcdLogin, EtcdTls};
 use highlander::cluster::io::etcd_thread::LeaseCommand;
+use highlander::credentials::secret_source::Trimmed;
 use highlander::runtime::clock::Clock;
 use rustix::process::Signal;
 
@@ -222,7 +223,10 @@ fn a_user_logs_in_and_again_when_its_token_is_not_known_any_more() {
     let login = |password: &str| EtcdLogin { user: "lessee".into(), password: password.into() };
     with_login.login = Some(login("wrong"));
     let mut wrong = Node::start(&with_login, "wrong", clock);
-    with_login.login = Some(login("s3cret"));
+    // The file has been renewed since the configuration was read.
+    let (file, mut renewed) = (crate::support::temp_file("s3cret\n"), login("s3cret of before"));
+    renewed.password.file = Some((file.to_path_buf(), Trimmed::LineEnd));
+    with_login.login = Some(renewed);
     assert!(!format!("{with_login:?}").contains("s3cret"));
     let mut a = Node::start(&with_login, "a", clock);
     for node in [&mut nobody, &mut wrong, &mut a] {
