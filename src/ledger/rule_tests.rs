@@ -410,6 +410,19 @@ fn a_rollout_of_most_targets_doubles_nothing_when_the_promoted_source_pauses_for
 }
 
 #[test]
+fn a_target_that_is_down_does_not_end_in_the_first_round_of_a_promoted_source_that_returns() {
+    let pair = Pair::play(|source, round, second| {
+        let failed = of_target(3, down(second));
+        match (source, round - EVENT) {
+            (A, -3..0) => Vec::new(),
+            (A, ..=0) => common_targets(second).collect(),
+            _ => common_targets(second).chain([failed]).collect(),
+        }
+    });
+    assert_eq!(pair.seconds(31, 3), "116 144 160");
+}
+
+#[test]
 fn a_standbys_failed_scrape_is_filled_in_while_the_promoted_source_stands_still() {
     let pair = Pair::play(|source, round, second| {
         let own = if round == EVENT { down(second) } else { value(UP, second) };

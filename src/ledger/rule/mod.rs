@@ -296,7 +296,9 @@ impl Rule<'_> {
         };
         // The standby's scrape has failed: dropped.
         if kind == Kind::Down || up.log(own).is_some_and(has_failed) {
-            return Some(passed);
+            // A source that has just started takes a round to scrape all of its targets.
+            let is_lacked = is_dropped || time - since >= interval.ms;
+            return Some(if is_lacked { passed } else { Next::Passed { link, ends: None } });
         }
         if until - since >= self.waits.window_ms() {
             return None;
