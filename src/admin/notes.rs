@@ -44,6 +44,9 @@ fn assumption(Assumption { group, ground, span, count, .. }: &Assumption) -> Str
             "sample",
             "that was before this node's ledger began, and the storage has rejected them",
         ),
+        Ground::NoRoom => {
+            ("request", "a standby's part found no room, and the promoted source's part was stored")
+        }
         Ground::Unreadable => {
             ("request", "a standby's can't be read, and the promoted source has kept pushing")
         }

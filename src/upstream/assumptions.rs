@@ -34,6 +34,8 @@ pub enum Ground {
     Unreadable,
     /// Another node had acknowledged the requests, and they have not reached the leader in time.
     Untransferred,
+    /// A standby's part of a request has found no room, and the promoted source's part was stored.
+    NoRoom,
 }
 
 /// The assumptions of this process. Both lists have the latest entry first.

@@ -13,6 +13,7 @@ use crate::ledger::io::body_reader::{BodyReader, DecodedBody, Message};
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::core::ReaderPlace;
 use crate::runtime::metrics::RequestOutcome;
+use crate::upstream::assumptions::{Assumption, Ground};
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::error::BodyError;
@@ -95,7 +96,7 @@ impl SourceConn {
                 && self.resolver.source().is_placed()
                 && !self.resolver.is_promoted()
             {
-                without_room.push(self.resolver.group().id);
+                without_room.push(self.resolver.group().clone());
                 continue;
             }
             if followed? == Persistence::Close {
@@ -113,8 +114,18 @@ impl SourceConn {
         // A standby's part that could not be held may be dropped if the promoted replica's part for
         // the same group was just stored: at most one scrape is then uncovered. Refusing the whole
         // request until there is room would also block the promoted replica's data.
-        if !without_room.iter().all(|group| stored.contains(group)) {
+        if !without_room.iter().all(|group| stored.contains(&group.id)) {
             return Err(Refusal::HoldFull.into());
+        }
+        for seat in without_room {
+            let (group, now) = (seat.name.labels(), self.core.clock.unix_now());
+            self.core.ledgers.context.losses.assumptions.add(Assumption {
+                group,
+                ground: Ground::NoRoom,
+                span: [now; 2],
+                count: 1,
+                noted: now,
+            });
         }
         let answer = match worst {
             Some((300.., answer)) => answer,
