@@ -3,5 +3,5 @@ remote_write:
     tls_config:
       ca_file: nowhere/ca.pem
       cert_file: ../password
-      min_version: TLS10
+      max_version: TLS10
       insecure_skip_verify: yes

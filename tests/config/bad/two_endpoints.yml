@@ -1,5 +1,5 @@
 remote_write:
   - url: http://a/api/v1/write
-  - url: http://a/api/v1/push
+  - url: http://a/api/v1/write
   - url: http://b/api/v1/write
     name: third

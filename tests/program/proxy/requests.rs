@@ -10,7 +10,7 @@ fn a_request_reaches_the_endpoint_byte_for_byte_and_so_does_its_answer() {
         let answer = "HTTP/1.1 200 Fine\r\ndate: x\r\nX-Odd:  a  b\r\nContent-Length: 3\r\n\r\nabc";
         let endpoint = Endpoint::start(|_| answer.as_bytes().to_vec());
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
-            cli.remote = Some(format!("http://{}/prefix/?key=v", endpoint.address));
+            cli.remote = Some(format!("http://{}/prefix/?db=v", endpoint.address));
         });
         let body = body(3000);
         let request = format!(
@@ -23,7 +23,7 @@ fn a_request_reaches_the_endpoint_byte_for_byte_and_so_does_its_answer() {
         let got = client.answer();
         assert_eq!(format!("{}{}", got.head, String::from_utf8_lossy(&got.body)), answer);
         let expected = format!(
-            "PUT /prefix/a/b?key=v&x=1&y=%20 HTTP/1.1\r\nHost: {}\r\nX-A:1\r\nX-B:   2  \r\n\
+            "PUT /prefix/a/b?db=v&x=1&y=%20 HTTP/1.1\r\nHost: {}\r\nX-A:1\r\nX-B:   2  \r\n\
              Content-Length: {}\r\nX-Highlander-Instance: test\r\n\r\n",
             endpoint.address,
             body.len()
