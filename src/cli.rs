@@ -122,6 +122,11 @@ pub struct Cli {
     #[argh(option, arg_name = "name")]
     pub replica_labels: Vec<String>,
 
+    /// external label that names the group, such as cluster; it stays on the series; repeatable
+    /// (default none)
+    #[argh(option, arg_name = "name")]
+    pub group_labels: Vec<String>,
+
     /// whether highlander_weight counts: true, or false (only rules give weights) (default true)
     #[argh(option, arg_name = "choice")]
     pub trust_weight: Option<String>,

@@ -144,6 +144,7 @@ impl Config {
             &mut cli.trusted_proxies,
             &mut cli.tenant_headers,
             &mut cli.replica_labels,
+            &mut cli.group_labels,
         ] {
             *list = list.iter().flat_map(|text| keys::values(text)).collect();
         }
@@ -302,7 +303,12 @@ fn clear_defaults(cli: &mut Cli) {
             *field = None;
         }
     }
-    for list in [&mut cli.trusted_proxies, &mut cli.tenant_headers, &mut cli.replica_labels] {
+    for list in [
+        &mut cli.trusted_proxies,
+        &mut cli.tenant_headers,
+        &mut cli.replica_labels,
+        &mut cli.group_labels,
+    ] {
         list.retain(|text| normalize_keyword(text) != "none");
     }
 }

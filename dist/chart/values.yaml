@@ -30,6 +30,8 @@ remoteWrite:
 replicaLabels:
   - prometheus_replica
   - __replica__
+# External labels that tell the clusters behind one URL apart, such as `cluster`.
+groupLabels: []
 
 # A standby's samples fill each missed scrape (series), only gaps in which the promoted source was away (source),
 # or none (off).

@@ -11,7 +11,7 @@ const INDENT: usize = 30;
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Listeners", &["--config", "--listen", "--web-config", "--admin"]),
     ("Endpoint", &["--remote", "--instance-id"]),
-    ("Sources", &["--source-", "--replica-", "--tenant-", "--trust"]),
+    ("Sources", &["--source-", "--replica-", "--group-", "--tenant-", "--trust"]),
     (
         "Failover and filling in",
         &["--health-", "--merge", "--hold-", "--max-lag", "--min-", "--state"],

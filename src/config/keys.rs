@@ -51,6 +51,7 @@ pub const KEYS: &[(&str, KeyTarget)] = &[
     ("source_identity", Text(|cli| &mut cli.source_identity)),
     ("trusted_proxies", List(|cli| &mut cli.trusted_proxies)),
     ("replica_labels", List(|cli| &mut cli.replica_labels)),
+    ("group_labels", List(|cli| &mut cli.group_labels)),
     ("tenant_headers", List(|cli| &mut cli.tenant_headers)),
     ("trust_weight", Text(|cli| &mut cli.trust_weight)),
     ("max_body", Text(|cli| &mut cli.max_body)),

@@ -17,6 +17,7 @@ use crate::election::identity::{
 };
 use crate::election::source::Weight;
 use crate::wire::http::tenant::TenantHeaders;
+use crate::wire::remote_write::group_labels::GroupLabelNames;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 
 /// The key of a source rule that selects the sources to which the rule applies.
@@ -47,14 +48,32 @@ pub fn identity_config(
         source_rules,
         tenant_headers: tenant_headers(&cli.tenant_headers, faults)
             .with_replica_labels(&cli.replica_labels),
-        replica_labels: Arc::new(replica_labels(&cli.replica_labels, faults)),
+        replica_labels: Arc::new(ReplicaLabels::new(label_names(
+            "--replica-labels",
+            &cli.replica_labels,
+            faults,
+        ))),
+        group_labels: group_labels(cli, faults),
     }
 }
 
-fn replica_labels(names: &[String], faults: &mut Faults) -> ReplicaLabels {
+fn group_labels(cli: &Cli, faults: &mut Faults) -> GroupLabelNames {
+    for (index, name) in
+        cli.group_labels.iter().enumerate().filter(|it| cli.replica_labels.contains(it.1))
+    {
+        faults.add_item(
+            "--group-labels",
+            index,
+            format_args!("'{name}' is a replica label too: each replica would be a group"),
+        );
+    }
+    GroupLabelNames::new(label_names("--group-labels", &cli.group_labels, faults))
+}
+
+fn label_names<'n>(flag: &'static str, names: &'n [String], faults: &mut Faults) -> &'n [String] {
     if names.len() > REPLICA_LABELS_MAX {
         let what = format!("names more than {REPLICA_LABELS_MAX} labels");
-        faults.add("--replica-labels", what);
+        faults.add(flag, what);
     }
     for (index, name) in names.iter().enumerate() {
         let why = match name.as_str() {
@@ -64,9 +83,9 @@ fn replica_labels(names: &[String], faults: &mut Faults) -> ReplicaLabels {
             }
             _ => continue,
         };
-        faults.add_item("--replica-labels", index, format_args!("'{name}' {why}"));
+        faults.add_item(flag, index, format_args!("'{name}' {why}"));
     }
-    ReplicaLabels::new(names)
+    names
 }
 
 fn tenant_headers(names: &[String], faults: &mut Faults) -> TenantHeaders {

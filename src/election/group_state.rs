@@ -13,6 +13,7 @@ use crossbeam::utils::CachePadded;
 use crate::base::limits::GROUPS_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::delivery_marks::DeliveryMarks;
+use crate::election::group_values::GroupValues;
 use crate::election::group_view::{Cause, Epoch, Event, GroupView, NodeRole, Peer, RouteDecision};
 use crate::election::lost_standby::LostStandby;
 use crate::election::mirror_state::MirrorReach;
@@ -58,6 +59,8 @@ pub struct GroupState {
     replica_notes: ArcSwap<Vec<ReplicaNote>>,
     /// Set by the first sweep for unused groups, so that a new group survives that sweep.
     survived_first_sweep: AtomicBool,
+    /// See [`GroupState::is_stray`].
+    is_stray: AtomicBool,
     /// The ledger holds requests, and this node may have to send them.
     holds_requests: AtomicBool,
 }
@@ -155,6 +158,7 @@ impl GroupState {
             silence: ArcSwapOption::empty(),
             replica_notes: ArcSwap::default(),
             survived_first_sweep: AtomicBool::new(false),
+            is_stray: AtomicBool::new(false),
             holds_requests: AtomicBool::new(false),
         }
     }
@@ -215,6 +219,16 @@ impl GroupState {
         if self.silence() != silence {
             self.silence.store(silence.map(Arc::new));
         }
+    }
+
+    /// Returns whether the group may be named after an exporter's label by mistake, so that nobody would miss it.
+    pub fn is_stray(&self) -> bool {
+        // Relaxed: the flag guards no other data.
+        self.is_stray.load(Ordering::Relaxed)
+    }
+
+    pub fn set_stray(&self, is_stray: bool) {
+        self.is_stray.store(is_stray, Ordering::Relaxed);
     }
 
     /// Returns whether the group is silent, and stays for the return of its sources.
@@ -480,6 +494,7 @@ pub struct GroupRegistry {
     /// Replica label values of all groups. Kept here because a request's group may not exist yet
     /// when its sender is determined.
     pub replica_values: CoreLock<ReplicaValues>,
+    pub group_values: CoreLock<GroupValues>,
     /// Requests and connections that were answered 503 before their group was known.
     pub refusals: RefusalLog,
     groups: ArcSwap<BTreeMap<GroupName, Arc<GroupState>>>,
@@ -522,6 +537,7 @@ impl GroupRegistry {
     pub fn new(cores: usize, sources_max: usize) -> GroupRegistry {
         GroupRegistry {
             replica_values: CoreLock::default(),
+            group_values: CoreLock::default(),
             refusals: RefusalLog::default(),
             groups: ArcSwap::default(),
             next_source: AtomicU64::new(1),

@@ -10,6 +10,7 @@ use crate::base::net::Net;
 use crate::election::source::{SourceName, Weight};
 use crate::wire::http::head::Parameters;
 use crate::wire::http::tenant::TenantHeaders;
+use crate::wire::remote_write::group_labels::GroupLabelNames;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 
 /// Where weights come from, `--trust-weight`.
@@ -34,6 +35,8 @@ pub struct IdentityConfig {
     pub tenant_headers: TenantHeaders,
     /// Labels that only distinguish replicas, `--replica-labels`.
     pub replica_labels: Arc<ReplicaLabels>,
+    /// Labels that name the group of a sender that has none, `--group-labels`.
+    pub group_labels: GroupLabelNames,
 }
 
 /// The group, name and weight that were determined for the sender of a request.
@@ -51,6 +54,11 @@ pub struct SourceIdentity {
 }
 
 impl IdentityConfig {
+    /// Returns whether a sender is known only once its body has been read.
+    pub fn reads_labels(&self) -> bool {
+        !self.replica_labels.is_empty() || !self.group_labels.is_empty()
+    }
+
     /// Returns whether the proxy at `ip` is trusted to report its clients' addresses.
     pub fn trusts(&self, ip: IpAddr) -> bool {
         self.trusted_proxies.iter().any(|net| net.contains(ip))

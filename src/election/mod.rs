@@ -1,7 +1,7 @@
 //! The election decides which source of a group is promoted. It knows nothing about samples: the
 //! [`ledger`](crate::ledger) decides which samples are sent, and prefers the promoted source's.
 //!
-//! * [`identity`], [`replica_values`]: identify the source of a request.
+//! * [`identity`], [`replica_values`], [`group_values`]: identify the source of a request.
 //! * [`expiry`]: the timeout after which a source is lost, based on the [`rhythm`] of its pauses.
 //! * [`promotion`]: picks the source that replaces a lost or inferior one.
 //! * [`group_view`]: the result, and the route of each request that follows from it.
@@ -19,6 +19,7 @@ pub mod codec;
 pub mod delivery_marks;
 pub mod expiry;
 pub mod group_state;
+pub mod group_values;
 pub mod group_view;
 pub mod identity;
 pub mod inherited;

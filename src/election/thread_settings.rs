@@ -38,6 +38,8 @@ pub struct ThreadSettings {
     pub failback_delay: Millis,
     /// Whether `--replica-labels` is set.
     pub has_replica_labels: bool,
+    /// `--group-labels` is set.
+    pub has_group_labels: bool,
     /// The largest message that a body may decode to, `--max-decoded`.
     pub decoded_bytes_max: usize,
     /// `--max-connections`, or as many as the file descriptor limit allows.
@@ -60,6 +62,7 @@ impl Default for ThreadSettings {
             gap_wait: GAP_WAIT,
             failback_delay: Millis(0),
             has_replica_labels: false,
+            has_group_labels: false,
             decoded_bytes_max: DECODED_BYTES_MAX,
             connections_max: CONNECTIONS_MAX,
             shutdown_timeout: Millis(30_000),

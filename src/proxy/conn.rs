@@ -228,7 +228,7 @@ impl SourceConn {
             Err(error) => return self.refuse_unread(error, Some(&request)).await,
         };
         self.has_sent_request = true;
-        let has_labels = !request.config.identity_config.replica_labels.is_empty();
+        let has_labels = request.config.identity_config.reads_labels();
         let followed = match request.protocol() {
             _ if self.resolver.carries_journal_copies() => {
                 self.receive_journal_copies(&request, body).await
@@ -368,6 +368,9 @@ impl SourceConn {
         let protocol = announced_protocol(announcement);
         let config = self.core.config();
         let intent = Intent::of(&head, announcement);
+        if protocol.is_none() {
+            self.resolver.leave_group_of_labels();
+        }
         let is_passing =
             announcement == BodyKind::Other && intent != Intent::Read && self.resolver.lets_pass();
         // This only predicts how to read the body. `follow_route` decides once it is complete.
@@ -378,7 +381,7 @@ impl SourceConn {
         // The body is needed for the counts in a 2.0 response, or because its replica labels may
         // name a different source.
         let is_needed = protocol == Some(Protocol::V2)
-            || protocol.is_some() && !config.identity_config.replica_labels.is_empty();
+            || protocol.is_some() && config.identity_config.reads_labels();
         let (body_use, form) = match likely_route {
             RouteDecision::AnswerOnly if !is_needed => (BodyUse::Skip, HeadForm::Common),
             // The head is written again for whichever endpoint or node gets the request.

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
-use crate::base::limits::{SENDER_BACKLOG_MAX, STANDBY_REMEMBERED};
+use crate::base::limits::{SENDER_BACKLOG_MAX, SENDER_LAG_MAX, STANDBY_REMEMBERED};
 use crate::base::time::Millis;
+use crate::election::clock_offset::ClockBasis;
 use crate::election::group_state::{GroupState, Retention, Silence};
 use crate::election::group_view::NodeRole;
 use crate::election::source::GroupName;
@@ -22,6 +23,9 @@ const EVICTED_PARTS: usize = 4;
 pub struct SilenceWatch {
     heard_at: Option<Millis>,
     has_sent_metrics: bool,
+    /// The group has sent an `up`, or another node has led it.
+    is_confirmed: bool,
+    first_heard_at: Option<Millis>,
 }
 
 impl SilenceWatch {
@@ -36,12 +40,25 @@ impl SilenceWatch {
                 let copied_at = source.inherited().map(|it| it.inherited_at);
                 self.heard_at = self.heard_at.max(heard_at).max(copied_at);
                 self.has_sent_metrics |= source.has_sent_metrics();
+                self.is_confirmed |= source.clock_basis() == ClockBasis::Up;
             }
         }
         let since = *self.heard_at.get_or_insert(at.now);
         let leads = group.view().role == NodeRole::Leader;
         // A follower does not hear all sources, but it sees the leader's low mark move.
         is_silent &= leads || group.marks.inherited_tracked_since.time() <= at.unix_at(since);
+        // The requests before a sender's first `up` may have only an exporter's value of the group's label.
+        let is_brief = since.since(*self.first_heard_at.get_or_insert(since)) < SENDER_LAG_MAX;
+        self.is_confirmed |= matches!(group.view().role, NodeRole::Relay(_) | NodeRole::Mirror);
+        group.set_stray(
+            ledgers.context.settings.load().has_group_labels
+                && self.has_sent_metrics
+                && is_brief
+                && !self.is_confirmed,
+        );
+        if is_silent && group.is_stray() {
+            return ledgers.context.groups.retire(group);
+        }
         let has_ledger = ledgers.status(group).series > 0 || leads && group.progress().is_some();
         let retention = match at.now.since(since) {
             silence if !has_ledger || silence >= SENDER_BACKLOG_MAX => Retention::None,

@@ -3,6 +3,8 @@
 //! A Prometheus always sends the same request target, so identifying a request usually costs only a
 //! comparison of two short strings.
 
+mod grouping;
+
 use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -72,8 +74,13 @@ pub struct SourceResolver {
     has_earlier_node: bool,
     /// The group and source that the current request claims to be from.
     claimed: Option<ClaimedIdentity>,
-    /// The identity derived from the request head alone. Set only if replica labels are configured.
+    /// The identity derived from the request head alone. Set only if labels are read. With
+    /// `is_grouped_by_labels`, it has the group of the last body.
     identity_from_head: Option<ClaimedIdentity>,
+    /// The head names no group, so `--group-labels` does.
+    is_grouped_by_labels: bool,
+    /// The group has been found in a body of the current client.
+    has_group_of_client: bool,
     /// The replica that sent the previous request, as identified by its replica labels.
     replica: Option<Sender>,
     /// The replica label value of the previous request's sender. Cleared when the head names
@@ -233,6 +240,8 @@ impl SourceResolver {
             has_earlier_node: false,
             claimed: None,
             identity_from_head: None,
+            is_grouped_by_labels: false,
+            has_group_of_client: false,
             replica: None,
             sender_value: None,
             labels_read: None,
@@ -328,7 +337,7 @@ impl SourceResolver {
         if self.claimed.is_some() && is_same_head && self.is_token_fresh() {
             return Ok(());
         }
-        let (claimed, made) = match self.claimed_by_node(token)? {
+        let (mut claimed, made) = match self.claimed_by_node(token)? {
             // Journal copies whose token is missing or sealed with an unknown key must not be
             // forwarded to the endpoint like a source's request.
             None if head.expects_copies() => return Err(Refusal::RelayTokenForeign),
@@ -336,7 +345,8 @@ impl SourceResolver {
             None => (self.claimed_by_head(head, forwarded.unwrap_or(self.peer))?, None),
         };
         self.relay_token_made = made;
-        if self.identity_config.replica_labels.is_empty() {
+        self.keep_group_of_labels(&mut claimed);
+        if !self.identity_config.reads_labels() {
             self.claim(claimed, has_new_rules);
         } else {
             if self.identity_from_head.as_ref().is_some_and(|before| before.group != claimed.group)
@@ -394,13 +404,17 @@ impl SourceResolver {
             last.since(first) >= RELAYED_READ_FOR
                 && self.core.cached_now().since(last) < RELAYED_READ_EVERY
         };
-        self.sender_value.is_some() && self.labels_read.is_some_and(is_known)
+        !self.is_grouped_by_labels
+            && self.sender_value.is_some()
+            && self.labels_read.is_some_and(is_known)
     }
 
     /// Finds the senders of a request with these replica labels, the main one first. A request without series
     /// has none.
     pub async fn find_senders(&mut self, tallies: &[Tally]) -> Vec<Sender> {
-        let Some(identity_from_head) = &self.identity_from_head else {
+        let has_labels = !self.identity_config.replica_labels.is_empty();
+        let Some(identity_from_head) = self.identity_from_head.as_ref().filter(|_| has_labels)
+        else {
             return vec![Sender::ByHead];
         };
         if tallies.is_empty() {
@@ -676,7 +690,7 @@ impl SourceResolver {
     /// that its sender is a replica. It makes no source, so any number of applications can push.
     pub fn lets_pass(&mut self) -> bool {
         // On a balancer's connection, `claimed` has the name of the previous request's replica.
-        let has_labels = !self.identity_config.replica_labels.is_empty();
+        let has_labels = self.identity_config.reads_labels();
         let own = if has_labels { &self.identity_from_head } else { &self.claimed };
         let Some(ClaimedIdentity { group, name, weight: Weight(0), hop, login_of_unnamed, .. }) =
             own
@@ -693,7 +707,10 @@ impl SourceResolver {
             Hop::FromNode => true,
             Hop::CopiesOfNode => false,
         };
-        self.is_passing = is_decided_here && groups.is_beside_remote_write(group, name);
+        // Labels have moved the senders of remote write to groups of their own.
+        let is_beside_fleet = self.is_grouped_by_labels && login_of_unnamed.is_some();
+        self.is_passing =
+            is_decided_here && (is_beside_fleet || groups.is_beside_remote_write(group, name));
         self.resolved.take_if(|it| self.is_passing && it.source.name == *name);
         self.is_passing
     }

@@ -79,9 +79,11 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         source_rules,
         tenant_headers: _,
         replica_labels,
+        group_labels,
     } = recognition;
     let free = [
         ("--replica-labels", *replica_labels != now.recognition.replica_labels),
+        ("--group-labels", *group_labels != now.recognition.group_labels),
         ("--trusted-proxies", *trusted_proxies != now.recognition.trusted_proxies),
         ("sources", *source_rules != now.recognition.source_rules),
         ("--health-tick", *health_tick != now.health_tick),

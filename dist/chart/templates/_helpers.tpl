@@ -39,7 +39,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- define "highlander.keys" -}}
 listen web_config admin admin_web_config remote remote_user remote_password remote_password_file remote_ca_file
 remote_cert_file remote_key_file remote_server_name remote_lend_credentials_to remote_insecure_skip_verify remote_timeout health_tick
-health_expiry health_expiry_max instance_id source_identity trusted_proxies replica_labels tenant_headers
+health_expiry health_expiry_max instance_id source_identity trusted_proxies replica_labels group_labels tenant_headers
 trust_weight max_body merge hold_window gap_wait failback_delay hold_memory hold_dir hold_dir_size max_decoded max_lag
 min_coverage state max_connections max_groups max_sources cores driver shutdown_timeout log_format log_level
 cluster_bind cluster_connect cluster_advertise cluster_name cluster_key_file cluster_insecure cluster_size
@@ -72,6 +72,9 @@ cluster_lease_password_file cluster_mode cluster_copies cluster_settle remote_wr
 {{- end -}}
 {{- if .Values.replicaLabels -}}
 {{- $_ := set $config "replica_labels" (join "," .Values.replicaLabels) -}}
+{{- end -}}
+{{- if .Values.groupLabels -}}
+{{- $_ := set $config "group_labels" (join "," .Values.groupLabels) -}}
 {{- end -}}
 {{- $replicas := int .Values.replicas -}}
 {{- if gt $replicas 1 -}}

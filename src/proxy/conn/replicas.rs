@@ -8,6 +8,7 @@
 //! standby's part for which there is no room.
 
 use crate::base::limits::SPLIT_ANSWER_BYTES_MAX;
+use crate::election::identity::IdentityConfig;
 use crate::election::replica_values::Sender;
 use crate::ledger::io::body_reader::{BodyReader, DecodedBody, Message};
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
@@ -17,6 +18,7 @@ use crate::upstream::assumptions::{Assumption, Ground};
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::error::BodyError;
+use crate::wire::remote_write::group_labels::GroupTally;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::replica_labels::{ReplicaLabels, ReplicaValue, Tally};
@@ -30,6 +32,8 @@ enum SplitRequest {
     /// The request was re-encoded, because a label must stay or there are several senders. The
     /// counts are those of the whole request.
     Rewritten(Vec<ReplicaBody>, Counts),
+    /// The request has no series, and its sender's group is not known yet.
+    Ungrouped,
 }
 
 /// A protobuf message, and the same message compressed with snappy.
@@ -64,15 +68,15 @@ impl SourceConn {
             Ok(SplitRequest::Rewritten(parts, counts)) => (parts, counts),
             Ok(SplitRequest::Whole { sender, opened, has_labels }) => {
                 if !self.resolver.on_replica(sender) {
-                    // Metadata that comes before a group's first samples can be discarded: it is
-                    // resent every minute.
-                    let counts = (protocol == Protocol::V2).then(Counts::default);
-                    return self.answer_accepted(request, counts, RequestOutcome::Standby).await;
+                    return self.discard_early_metadata(request, protocol).await;
                 }
                 let labels = &request.config.identity_config.replica_labels;
                 body.replica_labels = has_labels.then(|| labels.clone());
                 body.opened = Some(opened);
                 return self.follow_route(request, body).await;
+            }
+            Ok(SplitRequest::Ungrouped) => {
+                return self.discard_early_metadata(request, protocol).await;
             }
             // Like any undecodable request, it is routed unchanged.
             Err(_) => return self.follow_route(request, body).await,
@@ -140,6 +144,16 @@ impl SourceConn {
         Ok(persistence)
     }
 
+    /// Discards metadata that comes before a group's first samples. It is resent every minute.
+    async fn discard_early_metadata(
+        &mut self,
+        request: &InboundRequest,
+        protocol: Protocol,
+    ) -> Result<Persistence, RequestError> {
+        let counts = (protocol == Protocol::V2).then(Counts::default);
+        self.answer_accepted(request, counts, RequestOutcome::Standby).await
+    }
+
     /// Decodes a body, identifies the sending replicas by their labels, and splits it if there are
     /// several.
     async fn split_by_sender(
@@ -151,19 +165,28 @@ impl SourceConn {
         let (core, labels) = (self.core.clone(), &request.config.identity_config.replica_labels);
         let (place, limit) =
             (ReaderPlace::of(self.content(body)), request.config.decoded_bytes_max);
-        let (opened, tallies, has_labels) = match place {
+        let (config, is_grouped) =
+            (&request.config.identity_config, self.resolver.is_grouped_by_labels());
+        let LabelledBody { opened, tallies, has_labels, groups } = match place {
             ReaderPlace::Core => open(
                 &mut core.body_scratch.borrow_mut(),
                 (protocol, self.content(body)),
-                labels,
+                (config, is_grouped),
                 limit,
             ),
             ReaderPlace::Side => {
-                let (block, labels) = (self.content(body).to_vec(), labels.clone());
-                core.with_reader(place, move |it| open(it, (protocol, &block), &labels, limit))
-                    .await
+                let (block, config) = (self.content(body).to_vec(), config.clone());
+                core.with_reader(place, move |it| {
+                    open(it, (protocol, &block), (&config, is_grouped), limit)
+                })
+                .await
             }
         }?;
+        if let Some(groups) = groups
+            && self.resolver.find_group(&groups).await.is_none()
+        {
+            return Ok(SplitRequest::Ungrouped);
+        }
         let mut senders = self.resolver.find_senders(&tallies).await;
         let values: Vec<ReplicaValue> =
             senders.iter().map(|sender| sender.value().cloned().unwrap_or_default()).collect();
@@ -205,21 +228,32 @@ impl SourceConn {
     }
 }
 
-/// Decodes a body and tallies its replica label values. The flag is true if it has labels to
-/// remove.
+/// A decoded body, with the values of the labels that identify its sender.
+struct LabelledBody {
+    opened: DecodedBody,
+    tallies: Vec<Tally>,
+    /// There are replica labels to remove.
+    has_labels: bool,
+    /// `None` unless labels name the group.
+    groups: Option<Vec<GroupTally>>,
+}
+
 fn open(
     reader: &mut BodyReader,
     body: (Protocol, &[u8]),
-    labels: &ReplicaLabels,
+    (config, is_grouped): (&IdentityConfig, bool),
     decoded_bytes_max: usize,
-) -> Result<(DecodedBody, Vec<Tally>, bool), BodyError> {
-    let (opened, tallies) =
-        reader.with_size_limit(decoded_bytes_max, |it| it.open(body, labels, &[]))?;
+) -> Result<LabelledBody, BodyError> {
+    let (opened, tallies) = reader
+        .with_size_limit(decoded_bytes_max, |it| it.open(body, &config.replica_labels, &[]))?;
     let has_labels = match &opened.message {
         Message::InDecoder(_, edits) => !edits.is_empty(),
         Message::Whole(message) => message.len() != reader.decoder.last_message().len(),
     };
-    Ok((opened, tallies, has_labels))
+    let groups = is_grouped
+        .then(|| config.group_labels.tally(body.0, reader.decoder.last_message()))
+        .transpose()?;
+    Ok(LabelledBody { opened, tallies, has_labels, groups })
 }
 
 /// Splits a decoded body into one message and its snappy block for each sender.

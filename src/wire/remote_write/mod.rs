@@ -10,6 +10,7 @@ mod custom_buckets;
 pub mod edits;
 pub mod encoding;
 pub mod error;
+pub mod group_labels;
 pub mod identity;
 pub mod invalid_series;
 pub mod label_cache;

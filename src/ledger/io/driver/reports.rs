@@ -194,6 +194,7 @@ impl LedgerDriver {
             && sources().all(|it| !self.ranking.is_live(it.id));
         match (self.reports.is_silent.replace(is_silent), is_silent) {
             (Some(true), true) | (Some(false), false) => {}
+            (_, true) if self.group.is_stray() => {}
             (_, true) => {
                 self.context.losses.begin_silence(self.group.name.labels(), at.unix_at(heard))
             }
