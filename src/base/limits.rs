@@ -60,6 +60,8 @@ pub const CONNECTIONS_MAX: usize = 10_000;
 /// Default of `--max-groups`, and its maximum in a cluster, which can gossip about only this many
 /// groups.
 pub const GROUPS_MAX: usize = 1000;
+/// When one tenant has filled `--max-groups`, the others may add one group for so many of it.
+pub const GROUPS_PER_RESERVED_GROUP: usize = 4;
 /// Upper bound of `--max-groups`. Each new group copies the map of all groups, so this many cost
 /// some 20 s in all; and all are checked ten times a second.
 pub const GROUPS_CONFIGURABLE_MAX: usize = 10_000;
@@ -97,6 +99,8 @@ pub const BUFFERS_POOLED_MAX: usize = 256;
 /// Bytes of request bodies beyond [`BUFFER_BYTES`] that all connections of the process may occupy.
 /// Ten thousand connections times the largest body would be 320 GB.
 pub const LARGE_BODIES_BYTES_MAX: usize = 512 * 1024 * 1024;
+/// Room beyond that for bodies of up to [`BODY_PREALLOCATED_BYTES_MAX`], as a Prometheus sends them.
+pub const USUAL_BODIES_RESERVE_BYTES: usize = 64 * 1024 * 1024;
 /// Connections on their way from the acceptor to one core.
 pub const INBOX_MAX: usize = 1024;
 /// Connections accepted in a row. A flood must not keep the acceptor from being stopped.
@@ -134,8 +138,8 @@ pub const UPSTREAM_IDLE: Millis = Millis(30_000);
 /// How long the status shows an endpoint's last error. Longer than the gap between two requests of
 /// most sources.
 pub const ERROR_SHOWN_FOR: Millis = Millis(60_000);
-/// Entries in the list of losses: one for each group of a full node. Beyond this, the oldest is
-/// dropped.
+/// Entries in the list of losses: one for each group of a full node. Beyond this, the tenant
+/// with the most loses its oldest.
 pub const LOSSES_MAX: usize = 1_000;
 /// Pieces of status reports queued for sending, or for reading. A node sends up to 100 at once, of
 /// 1 KiB each.

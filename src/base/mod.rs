@@ -1,6 +1,7 @@
 //! Units, addresses, secrets and bounds that every other module may use. No I/O.
 
 pub mod amount;
+pub mod fairness;
 pub mod limits;
 pub mod net;
 pub mod out_of_order;

@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::limits::{
-    GROUPS_MAX, LEASE_DRIFT_PERCENT, LEASE_KEYS_PER_REQUEST, LEASE_RENEW_EVERY, LEASE_RETRY,
-    LEASE_TRUSTED_TTL_MAX,
+    GROUP_STATUSES_MAX, LEASE_DRIFT_PERCENT, LEASE_KEYS_PER_REQUEST, LEASE_RENEW_EVERY,
+    LEASE_RETRY, LEASE_TRUSTED_TTL_MAX,
 };
 use crate::base::time::Millis;
 use crate::cluster::etcd_api::{
@@ -133,14 +133,14 @@ impl EtcdLease {
         EtcdLease { identity: identity.as_bytes().to_vec(), reachable: true, ..Self::default() }
     }
 
-    /// Adds wanted keys. Those beyond [`GROUPS_MAX`] are refused at once.
+    /// Adds wanted keys. Those beyond [`GROUP_STATUSES_MAX`] are refused at once.
     pub fn on_wanted(&mut self, keys: &[GroupKey]) {
         let before = self.wanted.len();
         for key in keys {
             if self.wanted.contains_key(key) {
                 continue;
             }
-            if self.wanted.len() < GROUPS_MAX {
+            if self.wanted.len() < GROUP_STATUSES_MAX {
                 self.wanted.insert(*key, KeyState::Open);
             } else {
                 self.events.push_back(LeaseEvent::Refused { key: *key });

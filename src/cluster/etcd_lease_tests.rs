@@ -238,9 +238,12 @@ fn a_lease_whose_keys_nobody_can_read_is_left_to_its_end() {
 
 #[test]
 fn many_keys_go_in_several_requests_and_more_than_all_groups_are_refused() {
-    let keys: Vec<GroupKey> = (0..=GROUPS_MAX as u64).map(GroupKey).collect();
+    let keys: Vec<GroupKey> = (0..=GROUP_STATUSES_MAX as u64).map(GroupKey).collect();
     let mut lease = leased(&keys);
-    assert_eq!(events(&mut lease), [LeaseEvent::Refused { key: GroupKey(GROUPS_MAX as u64) }]);
+    assert_eq!(
+        events(&mut lease),
+        [LeaseEvent::Refused { key: GroupKey(GROUP_STATUSES_MAX as u64) }]
+    );
     look(&mut lease, 1_010, vec![]);
     let mut tried = Vec::new();
     while let LeaseStep::TakeKeys(_, some) = lease.poll(Millis(1_010)) {
@@ -249,7 +252,7 @@ fn many_keys_go_in_several_requests_and_more_than_all_groups_are_refused() {
         lease.on_transaction_answered();
     }
     tried.sort();
-    assert_eq!(tried, keys[..GROUPS_MAX]);
+    assert_eq!(tried, keys[..GROUP_STATUSES_MAX]);
     look(&mut lease, 1_020, vec![]);
     assert_eq!(lease.poll(Millis(1_020)), LeaseStep::Wait(Millis(2_000)), "not tried without end");
 }

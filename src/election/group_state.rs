@@ -665,10 +665,12 @@ impl GroupRegistry {
                 return Ok(group.clone());
             }
             if groups.len() >= self.groups_max.load(Ordering::Relaxed) {
-                if self.make_room() {
+                if self.make_room(&name.tenant) {
                     continue;
                 }
-                return Err(RegistryFull::Groups);
+                if !self.may_use_reserve(&name.tenant) {
+                    return Err(RegistryFull::Groups);
+                }
             }
             let mut more = BTreeMap::clone(&groups);
             // Relaxed: the id only has to be unique.
@@ -712,10 +714,12 @@ impl GroupRegistry {
         loop {
             let groups = self.groups.load();
             if groups.len() >= self.groups_max.load(Ordering::Relaxed) {
-                if self.make_room() {
+                if self.make_room(&group.name.tenant) {
                     continue;
                 }
-                return Err(RegistryFull::Groups);
+                if !self.may_use_reserve(&group.name.tenant) {
+                    return Err(RegistryFull::Groups);
+                }
             }
             let names = (number..).map(|number| seat_name(&group.name, number));
             let name = names.into_iter().find(|name| !groups.contains_key(name));

@@ -120,9 +120,22 @@ impl ReplicaValues {
         self.swept_at = now;
         let is_full = self.bytes > BYTES_MAX;
         self.retain(|known| now.since(known.heard_at) < VALUE_EXPIRY && (known.has_up || !is_full));
-        // Clear everything unless half is free, or every request would trigger a sweep.
-        if is_full && self.bytes > BYTES_MAX / 2 {
-            self.retain(|_| false);
+        // Half must be free, or every request would trigger a sweep. The largest tenants' largest groups begin anew.
+        if is_full {
+            let mut tenants = HashMap::<_, usize>::new();
+            let mut sizes = Vec::from_iter(
+                self.groups.iter().map(|(name, it)| (group_bytes(name) + it.bytes, name.clone())),
+            );
+            sizes.iter().for_each(|(bytes, name)| {
+                *tenants.entry(name.tenant.clone()).or_default() += bytes
+            });
+            sizes.sort_by_cached_key(|(bytes, name)| (tenants[&name.tenant], *bytes));
+            while self.bytes > BYTES_MAX / 2
+                && let Some((bytes, name)) = sizes.pop()
+            {
+                self.groups.remove(&name);
+                self.bytes -= bytes;
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 //! They are no known losses, so they raise no alert. The status names them, and an operator can
 //! check them against the storage.
 
+use crate::base::fairness;
 use crate::base::limits::{GROUPS_MAX, STANDBY_REMEMBERED};
 use crate::base::time::UnixMillis;
 use crate::runtime::copy_on_write::CopyOnWrite;
@@ -57,7 +58,7 @@ impl Assumptions {
                 sum.count = sum.count.saturating_add(old.count);
             }
             all.insert(0, sum);
-            all.truncate(GROUPS_MAX);
+            fairness::truncate(all, GROUPS_MAX, |it| (&it.group.0, &it.group.1));
         });
     }
 
@@ -66,7 +67,7 @@ impl Assumptions {
         self.backlogs.update(|all| {
             all.retain(|it| it.0 != group);
             all.insert(0, (group.clone(), [before, now]));
-            all.truncate(GROUPS_MAX);
+            fairness::truncate(all, GROUPS_MAX, |(it, _)| (&it.0, &it.1));
         });
     }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use twox_hash::XxHash3_64;
 
+use crate::base::fairness;
 use crate::base::limits::KNOWN_SOURCES_MAX;
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
@@ -136,7 +137,11 @@ impl KnownSources {
         let Some(known) = changed.map(Arc::new) else { return };
         self.bucket(key).rcu(|bucket| {
             let others = bucket.iter().filter(|other| other.key != key);
-            [&known].into_iter().chain(others).take(BUCKET_SOURCES_MAX).cloned().collect::<Vec<_>>()
+            let mut all = Vec::from_iter([&known].into_iter().chain(others).cloned());
+            fairness::truncate(&mut all, BUCKET_SOURCES_MAX, |it| {
+                (&it.names.tenant, &it.names.group)
+            });
+            all
         });
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use crate::base::fairness;
 use crate::base::limits::{LOSS_ONGOING_FOR, LOSSES_MAX};
 use crate::base::text::shortened;
 use crate::base::time::UnixMillis;
@@ -204,6 +205,11 @@ impl Loss {
         })
     }
 
+    /// Returns the tenant and the group.
+    fn owner(&self) -> (&str, &str) {
+        self.group.as_ref().map_or(("", ""), |it| (&it.0, &it.1))
+    }
+
     fn is_same_kind(&self, other: &Loss) -> bool {
         self.cause == other.cause && self.group == other.group && self.endpoint == other.endpoint
     }
@@ -274,7 +280,7 @@ pub struct LossList {
 #[derive(Clone, Debug, Default)]
 struct LossEntries {
     /// Most recently updated first.
-    all: VecDeque<Arc<Loss>>,
+    all: Vec<Arc<Loss>>,
     /// A counter that grows with each change, so that the file of losses is rewritten only when
     /// needed.
     changes: u64,
@@ -408,10 +414,10 @@ impl LossList {
         }
         self.entries.update(|list| {
             let Some((known, place)) = list.place_for(&loss) else { return };
-            let known = known.and_then(|at| list.all.remove(at));
+            let known = known.map(|at| list.all.remove(at));
             let node = known.map_or_else(|| loss.node.clone(), |it| it.node.clone());
             list.all.insert(place.min(list.all.len()), Arc::new(Loss { node, ..loss.clone() }));
-            list.all.truncate(LOSSES_MAX);
+            fairness::truncate(&mut list.all, LOSSES_MAX, |it| it.owner());
             list.changes += 1;
         });
     }
@@ -444,7 +450,13 @@ impl LossEntries {
         let extent = |it: &Loss| (it.noted, it.samples, it.requests, it.acknowledged, is_exact(it));
         let is_older = |it: &Arc<Loss>| it.noted.is_some() && it.noted < loss.noted;
         let place = self.all.iter().position(is_older).unwrap_or(self.all.len());
-        let is_news = known.map_or(place < LOSSES_MAX, |at| extent(&self.all[at]) < extent(loss));
+        let [newer, older] =
+            [&self.all[..place], &self.all[place..]].map(|part| part.iter().map(|it| it.owner()));
+        let would_stay = || {
+            self.all.len() < LOSSES_MAX
+                || fairness::surplus(newer.chain([loss.owner()]).chain(older)) != Some(place)
+        };
+        let is_news = known.map_or_else(would_stay, |at| extent(&self.all[at]) < extent(loss));
         is_news.then_some((known, place))
     }
 
@@ -453,15 +465,15 @@ impl LossEntries {
         let is_same = |it: &Loss| it.node.is_none() && it.is_same_kind(&loss);
         let place = self.all.iter().position(|it| is_same(it) && it.is_ongoing(now));
         let examples = std::mem::take(&mut loss.examples);
-        if let Some(before) = place.and_then(|place| self.all.remove(place)) {
+        if let Some(before) = place.map(|place| self.all.remove(place)) {
             (loss.from, loss.to) = (loss.from.min(before.from), loss.to.max(before.to));
             loss.samples = loss.samples.saturating_add(before.samples);
             loss.requests = loss.requests.saturating_add(before.requests);
             (loss.examples, loss.listed) = (before.examples.clone(), before.listed);
         }
         loss.add_examples(&examples);
-        self.all.truncate(LOSSES_MAX - 1);
-        self.all.push_front(Arc::new(loss));
+        self.all.insert(0, Arc::new(loss));
+        fairness::truncate(&mut self.all, LOSSES_MAX, |it| it.owner());
         self.changes += 1;
     }
 }

@@ -4,10 +4,13 @@
 //! their group's ledger knows how much of that is stored. So a silent group stays until its room
 //! is needed.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use crate::base::limits::{GROUPS_MAX, LOST_GROUPS_MAX};
+use crate::base::fairness;
+use crate::base::limits::{GROUPS_MAX, GROUPS_PER_RESERVED_GROUP, LOST_GROUPS_MAX};
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupRegistry, GroupState, LostGroup, Retention};
 use crate::election::group_view::NodeRole;
@@ -58,9 +61,34 @@ impl GroupRegistry {
         }
     }
 
-    /// Makes room for a new group or seat. Returns false if no group can give way.
-    pub(super) fn make_room(&self) -> bool {
-        self.spare_groups().iter().any(|group| self.evict(group))
+    /// Makes room for a tenant's new group or seat, never at the cost of a tenant with fewer groups. Returns false if no
+    /// group can give way.
+    pub(super) fn make_room(&self, tenant: &[u8]) -> bool {
+        let (groups, mut spare) = (self.groups.load(), self.spare_groups());
+        let counts = groups_of_tenants(&groups);
+        spare.retain(|it| counts.get(&*it.name.tenant) >= counts.get(tenant));
+        spare.sort_by_key(|it| Reverse(counts.get(&*it.name.tenant)));
+        spare.iter().any(|group| self.evict(group))
+    }
+
+    /// Returns whether a tenant may exceed `--max-groups`, because another one has used that up. It always leaves
+    /// as much of the reserve as it has groups.
+    pub(super) fn may_use_reserve(&self, tenant: &[u8]) -> bool {
+        // Relaxed: the limit guards no other data.
+        let (groups, limit) = (self.groups.load(), self.groups_max.load(Ordering::Relaxed));
+        let counts = groups_of_tenants(&groups);
+        let (own, left) = (
+            counts.get(tenant).map_or(0, |it| *it),
+            (limit + limit / GROUPS_PER_RESERVED_GROUP).saturating_sub(groups.len()),
+        );
+        own < left && counts.values().any(|it| *it > 2 * (own + 1))
+    }
+
+    /// Returns the tenant with the most groups, and their number, if there are several tenants.
+    pub fn largest_tenant(&self) -> Option<(Vec<u8>, usize)> {
+        let groups = self.groups.load();
+        let counts = Some(groups_of_tenants(&groups)).filter(|it| it.len() > 1)?;
+        counts.into_iter().max_by_key(|it| it.1).map(|it| (it.0.into(), it.1))
     }
 
     fn remove(&self, closed: &[Arc<GroupState>]) {
@@ -116,8 +144,8 @@ impl GroupRegistry {
     fn add_lost(&self, new: LostGroup) {
         self.lost_groups.update(|all| {
             all.retain(|it| it.name != new.name);
-            all.push(new.clone());
-            all.drain(..all.len().saturating_sub(LOST_GROUPS_MAX));
+            all.insert(0, new.clone());
+            fairness::truncate(all, LOST_GROUPS_MAX, |it| (&it.name.tenant, &it.name.group));
         });
     }
 
@@ -132,7 +160,7 @@ impl GroupRegistry {
     pub fn lost_groups(&self) -> Vec<LostGroup> {
         let groups = self.groups.load();
         let lost = self.lost_groups.load();
-        lost.iter().filter(|lost| !groups.contains_key(&lost.name)).cloned().collect()
+        lost.iter().rev().filter(|lost| !groups.contains_key(&lost.name)).cloned().collect()
     }
 
     /// Saves the progress of closed groups, evicting the oldest entries at the limit.
@@ -141,12 +169,16 @@ impl GroupRegistry {
             let mut before = HashMap::clone(before);
             let progress = closed.iter().filter_map(|it| Some((it.name.clone(), it.progress()?)));
             before.extend(progress);
-            while before.len() > GROUPS_MAX {
-                let oldest = before.iter().min_by_key(|(_, progress)| progress.newest);
-                let Some(oldest) = oldest.map(|(name, _)| name.clone()) else { break };
-                before.remove(&oldest);
-            }
-            before
+            let mut all = Vec::from_iter(before);
+            all.sort_unstable_by_key(|(_, progress)| Reverse(progress.newest));
+            fairness::truncate(&mut all, GROUPS_MAX, |(name, _)| (&name.tenant, &name.group));
+            HashMap::from_iter(all)
         });
     }
+}
+
+fn groups_of_tenants(groups: &BTreeMap<GroupName, Arc<GroupState>>) -> BTreeMap<&[u8], usize> {
+    let mut counts = BTreeMap::new();
+    groups.keys().for_each(|it| *counts.entry(&*it.tenant).or_default() += 1);
+    counts
 }

@@ -1,0 +1,39 @@
+//! Bounds a list that tenants share, at the cost of whoever has most of it.
+
+use std::collections::BTreeMap;
+
+/// Returns the index of the entry that gives way: the last one of the group with the most entries, in the
+/// tenant with the most entries. `owners` has the tenant and the group of each entry.
+pub fn surplus<K: Ord + Copy>(owners: impl Iterator<Item = (K, K)> + Clone) -> Option<usize> {
+    let (mut tenants, mut groups) = (BTreeMap::<K, usize>::new(), BTreeMap::<(K, K), usize>::new());
+    for owner in owners.clone() {
+        *tenants.entry(owner.0).or_default() += 1;
+        *groups.entry(owner).or_default() += 1;
+    }
+    owners.enumerate().max_by_key(|(_, it)| (tenants[&it.0], groups[it])).map(|it| it.0)
+}
+
+/// Shortens a list that has its newest entry first.
+pub fn truncate<T, K: Ord + ?Sized>(
+    list: &mut Vec<T>,
+    most: usize,
+    owner: impl Fn(&T) -> (&K, &K),
+) {
+    while list.len() > most
+        && let Some(place) = surplus(list.iter().map(&owner))
+    {
+        list.remove(place);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_oldest_entry_of_the_largest_group_of_the_largest_tenant_goes_first() {
+        let mut list = vec!["a1", "a2", "a1", "a3", "a4", "b1", "b1", "b1", "c1"];
+        for (most, expected) in [(8, "a1 a2 a3 a4 b1 b1 b1 c1"), (3, "a1 b1 c1"), (2, "a1 b1")] {
+            super::truncate(&mut list, most, |it| it.split_at(1));
+            assert_eq!(list.join(" "), expected);
+        }
+    }
+}
