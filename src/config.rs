@@ -45,6 +45,7 @@ use crate::election::identity::IdentityConfig;
 use crate::election::source::MergeMode;
 use crate::runtime::driver::DriverChoice;
 use crate::runtime::log::{Format, Level};
+use crate::runtime::process::memory_limit;
 use crate::wire::http::rewrite::EndpointPath;
 use crate::wire::http::url::{Url, UrlFault, redacted};
 use address::{ADMIN_PORT, PORT, address};
@@ -180,7 +181,12 @@ impl Config {
             hold_window: faults.duration("--hold-window", &cli.hold_window, HOLD_WINDOW.0),
             gap_wait: faults.duration("--gap-wait", &cli.gap_wait, GAP_WAIT.0),
             failback_delay: faults.duration_or_zero("--failback-delay", &cli.failback_delay),
-            hold_bytes_max: faults.size("--hold-memory", &cli.hold_memory, HOLD_BYTES_MAX),
+            hold_bytes_max: faults.size(
+                "--hold-memory",
+                &cli.hold_memory,
+                // The other half is for requests in flight, the label cache and the allocator.
+                memory_limit().map_or(HOLD_BYTES_MAX, |it| HOLD_BYTES_MAX.min(it / 2)),
+            ),
             hold_dir: cli.hold_dir.as_ref().map(PathBuf::from),
             hold_dir_bytes_max: faults.size(
                 "--hold-dir-size",

@@ -5,6 +5,7 @@
 //! endpoint.
 
 use std::fs;
+use std::path::Path;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -35,6 +36,30 @@ pub fn read_stats() -> Option<ProcessStats> {
         open_fds: fs::read_dir("/proc/self/fd").ok()?.count() as f64,
         max_fds: max.map_or(f64::INFINITY, |max| max as f64),
     })
+}
+
+/// Returns the lowest memory limit of this process' control group and those above it.
+pub fn memory_limit() -> Option<usize> {
+    lowest_memory_limit(|path| fs::read_to_string(path).ok())
+}
+
+fn lowest_memory_limit(read: impl Fn(&str) -> Option<String>) -> Option<usize> {
+    let of_hierarchy = |line: &str| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+            _ => return None,
+        };
+        let limit = |it: &Path| {
+            read(&format!("{root}{}/{file}", it.to_str()?.trim_end_matches('/')))?
+                .trim()
+                .parse()
+                .ok()
+        };
+        Path::new(group).ancestors().filter_map(limit).min()
+    };
+    read("/proc/self/cgroup")?.lines().filter_map(of_hierarchy).min()
 }
 
 /// Raises the limit of descriptors as far as allowed, and returns the number of source connections
@@ -88,5 +113,25 @@ mod tests {
             (connections_within_limit(1064, 0, 0), connections_within_limit(10, 32, 0)),
             (1000, 1)
         );
+    }
+
+    #[test]
+    fn the_lowest_memory_limit_on_the_way_to_the_root_counts() {
+        for (groups, expected) in [
+            ("0::/pod/app\n", Some(300)),
+            ("0::/\n", None),
+            ("3:cpu:/x\n2:memory:/docker/1\n", Some(200)),
+        ] {
+            let files = [
+                ("/proc/self/cgroup", groups),
+                ("/sys/fs/cgroup/pod/app/memory.max", "max\n"),
+                ("/sys/fs/cgroup/pod/memory.max", "300\n"),
+                ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "200\n"),
+            ];
+            assert_eq!(
+                lowest_memory_limit(|path| Some(files.iter().find(|it| it.0 == path)?.1.into())),
+                expected
+            );
+        }
     }
 }
