@@ -69,6 +69,7 @@ impl Badge {
             OddReplica => "the replicas differ",
             OtherCredentials => "credentials differ",
             OtherDestination => "URLs differ",
+            TooManySeries => "too many series",
             ClockOff => "a clock is off",
             LackingTargets => "a replica lacks targets",
             CoreStuck | Ending | Unsettled | NoAddress | Endpoint | QueueBehind | HoldDir

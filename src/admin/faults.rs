@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::admin::state::{AdminState, EndpointQueue, GroupsByName, core_tick_age, describe_group};
-use crate::admin::{completeness, discards, flow, group_faults, losses, waiting};
+use crate::admin::{completeness, culprits, discards, flow, group_faults, losses, waiting};
 use crate::base::limits::{
     CORE_STUCK, FAULTS_SHOWN_MAX, QUEUE_BEHIND_AFTER, REFUSALS_REPORTED_AFTER,
 };
@@ -22,6 +22,7 @@ use crate::ledger::state::flow::EndpointHealth;
 use crate::proxy::core::CoreHandle;
 use crate::upstream::endpoint::{Endpoint, LastError};
 use crate::upstream::loss_list::GroupLabels;
+use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::EndpointPath;
 
 /// A current problem of the node or a group, as the status reports it.
@@ -87,6 +88,8 @@ pub enum FaultKind {
     LoginFailed,
     /// A `highlander_*` parameter is plainly not what was meant.
     OddParameter,
+    /// A group's series take its share of `--hold-memory`.
+    TooManySeries,
 }
 
 impl FaultKind {
@@ -117,6 +120,7 @@ impl FaultKind {
         FaultKind::NodeGone,
         FaultKind::LoginFailed,
         FaultKind::OddParameter,
+        FaultKind::TooManySeries,
     ];
 
     /// Label of the metric.
@@ -148,6 +152,7 @@ impl FaultKind {
             FaultKind::NodeGone => "node_gone",
             FaultKind::OddParameter => "odd_parameter",
             FaultKind::LoginFailed => "login_failed",
+            FaultKind::TooManySeries => "too_many_series",
         }
     }
 
@@ -249,7 +254,10 @@ impl AdminState {
         let refusals = self.groups.refusals.reportable_reasons(self.clock.now()).into_iter();
         faults.extend(refusals.map(|reason| {
             let response = group_faults::describe_refusal(reason, EndpointHealth::Well);
-            FaultKind::Refusals.fault(format!("some senders are answered {response}"))
+            let culprit = culprits::largest_tenant(self)
+                .filter(|_| reason == Refusal::TooManyGroups)
+                .unwrap_or_default();
+            FaultKind::Refusals.fault(format!("some senders are answered {response}{culprit}"))
         }));
         faults.extend(self.group_faults());
         faults
@@ -292,14 +300,20 @@ impl AdminState {
         faults.extend(faults_of_kind(&groups, NothingPromoted, |it| {
             group_faults::nothing_promoted(it, now)
         }));
+        faults.extend(faults_of_kind(&groups, TooManySeries, |it| {
+            culprits::too_many_series(self, it)
+                .map(|text| culprits::with_largest_group(self, it, text))
+        }));
         // The promoted sources come first, because only the first few faults of a kind are shown.
         let at = Moment { now, unix_now: self.clock.unix_now() };
         let gap_wait = self.ledgers.context.settings.load().gap_wait;
         faults.extend(faults_of_kind(&groups, Refusals, |it| {
             flow::promoted_refusal(it, &self.ledgers.status(it), gap_wait, at)
+                .map(|text| culprits::with_largest_group(self, it, text))
         }));
         faults.extend(faults_of_kind(&groups, Refusals, |it| {
-            group_faults::refusals(it, &self.ledgers.status(it), now)
+            let texts = group_faults::refusals(it, &self.ledgers.status(it), now).into_iter();
+            Vec::from_iter(texts.map(|text| culprits::with_largest_group(self, it, text)))
         }));
         faults.extend(faults_of_kind(&groups, RefusedSamples, |it| {
             flow::refused_samples(it, &self.ledgers.status(it))

@@ -7,6 +7,7 @@ pub mod actions;
 mod badges;
 mod command;
 mod completeness;
+mod culprits;
 mod discards;
 mod explain;
 pub mod faults;

@@ -80,7 +80,7 @@ pub enum Room {
     Enough,
     /// The group holds its share, and must not hold more.
     Short,
-    /// The series themselves fill the memory, so no table may grow.
+    /// The group's series take its share, so its table must not grow.
     Full,
 }
 
@@ -580,6 +580,7 @@ impl GroupLedger {
             // Held samples refer to their targets, so these must outlive them.
             if part == 0 && self.held.iter().all(|(_, it)| !has_ended(minute_of(it.arrived))) {
                 self.targets.sweep(has_ended, |it| self.sources[it].rank != usize::MAX);
+                self.table.shrink();
             }
         }
         self.partitions_swept = due;

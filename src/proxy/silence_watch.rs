@@ -72,10 +72,16 @@ impl SilenceWatch {
     }
 }
 
-/// Evicts silent groups while the others could run short of memory.
-pub fn free_memory(LedgerContext { groups, memory, .. }: &LedgerContext) {
+/// Evicts silent groups, the largest first, while the others could run short of memory.
+pub fn free_memory(ledgers: &LedgerRegistry) {
+    let LedgerContext { groups, memory, .. } = &*ledgers.context;
     if memory.is_nearly_full() || !memory.has_room_for_ended_series() {
-        let spare = groups.spare_groups();
+        let (mut spare, bytes) =
+            (groups.spare_groups(), |it: &Arc<GroupState>| ledgers.status(it).table_bytes);
+        if memory.is_negligible(spare.iter().map(bytes).sum()) {
+            return;
+        }
+        spare.sort_by_cached_key(|it| std::cmp::Reverse(bytes(it)));
         let evicted = spare.iter().filter(|group| groups.evict(group));
         evicted.take(spare.len().div_ceil(EVICTED_PARTS)).for_each(drop);
     }

@@ -157,7 +157,7 @@ impl Ticker {
             monitors.retain(|id, _| groups.values().any(|group| group.id == *id));
             drop(groups);
             silence_watch::forget_retired(&self.ledgers.context, at);
-            silence_watch::free_memory(&self.ledgers.context);
+            silence_watch::free_memory(&self.ledgers);
             self.groups.forget_unused();
             self.ledgers.forget_unused();
         }

@@ -275,9 +275,13 @@ impl GroupLedger {
         (push, via): (Option<Push>, ArrivalRoute),
         now: Millis,
     ) -> (RequestIndex, Vec<u32>, Vec<SeriesIndex>) {
+        // A sample that has to be held needs an entry. What a leader has sent does not, or its follower would have no bound.
         let may_grow = self.room < Room::Full
-            || self.role == LedgerRole::Follows
-            || via != ArrivalRoute::Source;
+            || match via {
+                ArrivalRoute::Source => self.role == LedgerRole::Follows,
+                ArrivalRoute::Held => true,
+                ArrivalRoute::Sent => self.role == LedgerRole::Leads,
+            };
         let minute = minute_of(now);
         let FoundSamples { samples: found, untracked, is_retry, has_repeats } =
             self.find_series(source, samples, may_grow, minute);
@@ -416,6 +420,7 @@ impl GroupLedger {
     ) -> HeldSample {
         let scope = match sample.role {
             Role::Alert => Scope::ALERT,
+            _ if series == SeriesIndex::NONE => Scope::NO_TARGET,
             Role::Plain | Role::Counter | Role::Up => self.targets.scope_of(sample.target, minute),
         };
         let time = time_of(sample);

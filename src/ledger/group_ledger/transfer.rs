@@ -44,8 +44,8 @@ pub struct Unsettled {
 }
 
 impl GroupLedger {
-    /// Starts exporting the series table to another node. No series may be added until the export
-    /// has ended.
+    /// Starts exporting the series table to another node. A series that is added before the
+    /// export has ended is left out.
     pub fn begin_export(&self) -> TableExport {
         TableExport { series_id_upper_halves: self.table.series_id_upper_halves(), exported: 0 }
     }

@@ -40,6 +40,7 @@ use crate::ledger::io::memory::MemoryUse;
 use crate::ledger::io::placement::Placement;
 use crate::ledger::io::ranking::Ranking;
 use crate::ledger::io::shard_series::ShardSeries;
+use crate::ledger::reports::largest_targets::LargestTargets;
 use crate::ledger::reports::missed::Missed;
 use crate::ledger::reports::refused::RefusedSamples;
 use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
@@ -83,6 +84,8 @@ pub struct LedgerStatus {
     /// Memory used to track what is stored.
     pub table_bytes: usize,
     pub held_bytes: usize,
+    /// Set while the group is led here, and has no room for more series.
+    pub largest_targets: Option<Vec<String>>,
     /// Arrival of the oldest held request.
     pub held_since: Option<Millis>,
     /// Since when requests have been parsed and tracked. `None`: they are forwarded unread.
@@ -281,6 +284,7 @@ struct Transfer {
 /// The state of the reports to operators.
 #[derive(Debug, Default)]
 struct Reports {
+    largest_targets: LargestTargets,
     /// Series and target counts of each live source.
     survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
     totals: GroupCounts,
@@ -566,6 +570,9 @@ impl LedgerDriver {
             at.now,
         );
         self.name_targets(request);
+        if !self.context.memory.is_negligible(self.reported.table) {
+            self.reports.largest_targets.on_request(&reading);
+        }
         self.name_own_counter(source.id, request, at.now);
         self.watch_labels(source.id, &reading, at.now);
         self.alerts.on_request(request, std::mem::take(&mut reading.alerts), is_promoted, at.now);

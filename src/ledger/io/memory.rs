@@ -5,6 +5,9 @@
 //! holds the most is always refused first. Equal shares would need a list of all groups, and would
 //! leave most of the memory unused.
 //!
+//! Series are bounded in the same way, by the memory that no table takes. A large group can overshoot, so
+//! small groups also have a reserve beyond the budget.
+//!
 //! All accesses are relaxed: these counters guard no other data.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,6 +16,11 @@ use crate::ledger::group_ledger::Room;
 
 /// A group may hold this many times the free memory.
 const HELD_TO_FREE_RATIO_MAX: usize = 4;
+
+/// The reserve for small groups is one in so many parts of the budget.
+const RESERVE_PARTS: usize = 8;
+/// A group is small while this many of its size fit into the rest of the budget and the reserve.
+const SMALL_GROUPS_MIN: usize = 2;
 
 /// The `--hold-memory` budget, and how much of it all series tables and held requests use.
 #[derive(Debug)]
@@ -52,10 +60,13 @@ impl HoldMemory {
 
     /// Returns how much room is left for a group that uses `own`.
     pub fn room_for(&self, own: MemoryUse) -> Room {
-        let budget = self.budget();
-        match budget.saturating_sub(self.taken()) {
-            // Held requests drain on their own, and must not keep new series out of the tables.
-            0 if self.tables.load(Ordering::Relaxed) >= budget / 4 * 3 => Room::Full,
+        let (budget, taken) = (self.budget(), self.taken());
+        // Held requests drain on their own, and must not keep new series out of the tables.
+        let free_of_tables = budget.saturating_sub(self.tables.load(Ordering::Relaxed));
+        let with_reserve = budget.saturating_add(budget / RESERVE_PARTS).saturating_sub(taken);
+        match budget.saturating_sub(taken) {
+            _ if own.table + own.held < with_reserve / SMALL_GROUPS_MIN => Room::Enough,
+            _ if own.table / HELD_TO_FREE_RATIO_MAX >= free_of_tables => Room::Full,
             free if own.held / HELD_TO_FREE_RATIO_MAX >= free => Room::Short,
             _ => Room::Enough,
         }
@@ -64,6 +75,11 @@ impl HoldMemory {
     /// Returns whether the tables may keep series that have ended, for a source that is behind or away.
     pub fn has_room_for_ended_series(&self) -> bool {
         self.tables.load(Ordering::Relaxed) < self.budget() / 2
+    }
+
+    /// Returns whether so many bytes are too few to be worth taking from a group for the sake of others.
+    pub fn is_negligible(&self, bytes: usize) -> bool {
+        bytes < self.budget().saturating_sub(self.tables.load(Ordering::Relaxed)) / RESERVE_PARTS
     }
 
     /// Returns whether so little is free that a group may have reached its share.
@@ -110,7 +126,18 @@ mod tests {
         memory.change(none, MemoryUse { table: 0, held: 200 });
         assert_eq!(memory.room_for(small), Room::Short);
         memory.change(none, MemoryUse { table: 700, held: 0 });
+        assert_eq!(memory.room_for(small), Room::Short);
+        memory.change(none, MemoryUse { table: 200, held: 0 });
         assert_eq!(memory.room_for(small), Room::Full);
         assert!(!memory.has_room_for_ended_series());
+    }
+
+    #[test]
+    fn the_group_whose_series_explode_is_stopped_and_a_small_one_is_not_even_refused() {
+        let (memory, none) = (HoldMemory::new(1000), MemoryUse::default());
+        let groups = [MemoryUse { table: 800, held: 200 }, MemoryUse { table: 10, held: 10 }];
+        groups.iter().for_each(|it| memory.change(none, *it));
+        assert_eq!(groups.map(|it| memory.room_for(it)), [Room::Full, Room::Enough]);
+        assert_eq!(groups.map(|it| memory.is_negligible(it.table)), [false, true]);
     }
 }

@@ -49,6 +49,8 @@ pub struct SeriesTable {
     free: Vec<SeriesIndex>,
     series: usize,
     index_bytes: usize,
+    /// Stands for the entries that were given back. A gap or a target may still name one.
+    ended: Series,
 }
 
 /// An open-addressed table, at most three quarters full.
@@ -71,7 +73,14 @@ const EMPTY: Place = Place { tag: 0, entry: SeriesIndex::NONE };
 impl Default for SeriesTable {
     fn default() -> SeriesTable {
         let parts = (0..PARTS).map(|_| IndexPartition::default()).collect();
-        SeriesTable { parts, chunks: Vec::new(), free: Vec::new(), series: 0, index_bytes: 0 }
+        SeriesTable {
+            parts,
+            chunks: Vec::new(),
+            free: Vec::new(),
+            series: 0,
+            index_bytes: 0,
+            ended: Series::new(0),
+        }
     }
 }
 
@@ -157,6 +166,24 @@ impl SeriesTable {
         &self.free[self.free.len() - ended.len()..]
     }
 
+    /// Gives back the free entries at the end of a mostly empty table. New series then take the first free ones.
+    pub fn shrink(&mut self) {
+        if self.free.len() < self.series.max(CHUNK_ENTRIES) {
+            return;
+        }
+        self.free.sort_unstable_by(|one, other| other.cmp(one));
+        let entries = self.series + self.free.len();
+        let at_end = self
+            .free
+            .iter()
+            .zip((0..entries).rev())
+            .take_while(|(free, last)| free.0 as usize == *last)
+            .count();
+        let kept = (entries - at_end).next_multiple_of(CHUNK_ENTRIES).min(entries);
+        self.chunks.truncate(kept.div_ceil(CHUNK_ENTRIES));
+        self.free = self.free.split_off(entries - kept);
+    }
+
     /// Rebuilds a part so that it is half full.
     fn rebuild(&mut self, part: usize, places: Vec<Place>) {
         let mut rebuilt =
@@ -203,13 +230,16 @@ impl std::ops::Index<SeriesIndex> for SeriesTable {
     type Output = Series;
 
     fn index(&self, SeriesIndex(number): SeriesIndex) -> &Series {
-        &self.chunks[number as usize / CHUNK_ENTRIES][number as usize % CHUNK_ENTRIES]
+        debug_assert_ne!(number, SeriesIndex::NONE.0);
+        self.entry(number as usize).unwrap_or(&self.ended)
     }
 }
 
 impl std::ops::IndexMut<SeriesIndex> for SeriesTable {
     fn index_mut(&mut self, SeriesIndex(number): SeriesIndex) -> &mut Series {
-        &mut self.chunks[number as usize / CHUNK_ENTRIES][number as usize % CHUNK_ENTRIES]
+        debug_assert_ne!(number, SeriesIndex::NONE.0);
+        let chunk = self.chunks.get_mut(number as usize / CHUNK_ENTRIES);
+        chunk.and_then(|it| it.get_mut(number as usize % CHUNK_ENTRIES)).unwrap_or(&mut self.ended)
     }
 }
 
@@ -350,5 +380,16 @@ mod tests {
             }
         }
         assert_eq!(asked, [100, 500, 900]);
+    }
+
+    #[test]
+    fn the_memory_of_an_explosion_is_given_back_and_the_older_series_stay() {
+        let mut table = SeriesTable::default();
+        let entries = Vec::from_iter((0..50_000).map(|it| table.find_or_add(id(it))));
+        entries[100..].iter().for_each(|it| table[*it].minute = 7);
+        (0..PARTS).for_each(|part| _ = table.sweep(part, |it| it.minute == 7));
+        table.shrink();
+        assert_eq!((table.chunks.len(), table.series(), table[entries[49_999]].key), (1, 100, 0));
+        assert_eq!(Vec::from_iter((0..50_000).map(|it| table.find_or_add(id(it)))), entries);
     }
 }

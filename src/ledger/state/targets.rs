@@ -460,7 +460,7 @@ impl Targets {
     }
 
     pub fn bytes(&self) -> usize {
-        self.all.len() * TARGET_BYTES
+        (self.all.len() - self.free.len()) * TARGET_BYTES
             + self.names * NAME_BYTES_MAX
             + self.extra_scrape_logs * LOG_BYTES
             + (self.failures.len() + self.stand_ins.len()) * size_of::<Stamp>()

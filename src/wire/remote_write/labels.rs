@@ -297,6 +297,14 @@ impl LabelSet {
         Fields::of(&self.0).flatten().filter_map(|(_, label)| pair(label.bytes().ok()?).ok())
     }
 
+    /// Returns `job / instance`.
+    pub fn target_name(&self) -> String {
+        let value = |name| {
+            String::from_utf8_lossy(self.iter().find(|it| it.0 == name).unwrap_or_default().1)
+        };
+        [&b"job"[..], b"instance"].map(value).join(" / ")
+    }
+
     /// Returns the memory that the set takes.
     pub fn bytes(&self) -> usize {
         size_of::<LabelSet>() + self.0.len()

@@ -262,12 +262,7 @@ impl LedgerDriver {
         match named {
             Named::Targets(targets) => {
                 for (target, labels) in targets.into_iter().zip(all) {
-                    let [job, instance] = [&b"job"[..], b"instance"].map(|name| {
-                        String::from_utf8_lossy(
-                            labels.iter().find(|it| it.0 == name).unwrap_or_default().1,
-                        )
-                    });
-                    self.ledger.set_target_name(target, &format!("{job} / {instance}"));
+                    self.ledger.set_target_name(target, &labels.target_name());
                 }
             }
             Named::OwnCounter(source) => {

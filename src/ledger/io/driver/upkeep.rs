@@ -15,7 +15,7 @@ use crate::election::group_view::NodeRole;
 use crate::election::progress::GroupProgress;
 use crate::election::source::{MergeMode, SourceId};
 use crate::election::source_state::SourceState;
-use crate::ledger::group_ledger::{LedgerSettings, Orphan};
+use crate::ledger::group_ledger::{LedgerSettings, Orphan, Room};
 use crate::ledger::io::body_reader::GeneratedStaleMarkers;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::jobs::{BodyJob, DoneJob};
@@ -108,7 +108,10 @@ impl LedgerDriver {
         };
         self.ledger.set_present(at.unix_now);
         self.ledger.set_room(self.room());
-        self.ledger.set_keeps_ended(self.context.memory.has_room_for_ended_series());
+        let memory = &self.context.memory;
+        self.ledger.set_keeps_ended(
+            memory.has_room_for_ended_series() || memory.is_negligible(self.reported.table),
+        );
         self.ledger.set_closing(self.is_stopping || settings.merge == MergeMode::Off);
         let role = match self.group.view().role {
             NodeRole::Leader => LedgerRole::Leads,
@@ -404,6 +407,8 @@ impl LedgerDriver {
             endpoint_health: self.ledger.endpoint_health(),
             flows: self.ledger.flows(at.now),
             refused: self.reports.refused.clone(),
+            largest_targets: (leads && self.room() == Room::Full)
+                .then(|| self.reports.largest_targets.names()),
         };
         if **self.published.status.load() != status {
             self.published.status.store(Arc::new(status));
