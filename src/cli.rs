@@ -283,7 +283,7 @@ pub struct Cli {
     #[argh(option, arg_name = "choice")]
     pub cluster_copies: Option<String>,
 
-    /// longest wait for the peers at the start (default 5s)
+    /// longest wait for the peers at the start; unless set, 40s if they have names (default 5s)
     #[argh(option, arg_name = "duration")]
     pub cluster_settle: Option<String>,
 

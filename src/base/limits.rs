@@ -364,6 +364,9 @@ pub const CLUSTER_REQUEST_RETRY_EVERY: Millis = Millis(250);
 pub const SETTLE_GRACE: Millis = Millis(1_000);
 /// A starting node without any answer waits this long, unless `--cluster-settle` says otherwise.
 pub const SETTLE_MAX: Millis = Millis(5_000);
+/// That wait at a start with peers that have names. A cluster's DNS cache keeps an old address, or the lack of one, for
+/// 30 s, and a failed look-up is repeated after 4 s.
+pub const SETTLE_BY_NAME_MAX: Millis = Millis(40_000);
 /// Nodes claim a leaderless group in a fixed order. Each waits this much longer than the node
 /// before it, in case that node cannot claim the group.
 pub const CLAIM_TIMEOUT: Millis = Millis(2_000);

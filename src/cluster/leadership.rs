@@ -215,6 +215,13 @@ impl Leadership {
             }
             Some(_) | None => {
                 group.heard_at = now;
+                // A leader's status can arrive before the membership protocol knows that node.
+                if self.is_settled
+                    && self.others.is_empty()
+                    && status.leader.address != self.me.address
+                {
+                    group.yields_until = group.yields_until.max(now.after(CLAIM_TIMEOUT));
+                }
                 // The new leader may run an older release that announces no progress or seats.
                 group.progress = None;
                 group.seats.clear();

@@ -158,6 +158,12 @@ impl ClusterMember {
         member
     }
 
+    /// Sets the longest wait for the peers at the start. Later waits keep [`MemberSettings::settle_max`].
+    pub fn with_first_settle_max(mut self, wait_max: Millis) -> ClusterMember {
+        self.settling.iter_mut().for_each(|it| it.set_wait_max(wait_max));
+        self
+    }
+
     /// Sets the current addresses of the configured peers.
     pub fn set_peers(&mut self, peers: &[SocketAddr]) {
         let others = peers.iter().filter(|peer| **peer != self.me.address);

@@ -52,6 +52,10 @@ impl Settling {
         Settling { wait_until: not_before, ..self }
     }
 
+    pub fn set_wait_max(&mut self, wait_max: Millis) {
+        self.wait_max = wait_max;
+    }
+
     pub fn add_peer(&mut self, node: SocketAddr) {
         self.peers.entry(node).or_insert(PeerProgress::AskedAfter(None));
     }

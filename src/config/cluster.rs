@@ -6,7 +6,7 @@ use super::address::port_alone;
 use super::etcd;
 use super::faults::Faults;
 use super::named_files::read_text;
-use crate::base::limits::SETTLE_MAX;
+use crate::base::limits::{SETTLE_BY_NAME_MAX, SETTLE_MAX};
 use crate::base::time::Millis;
 use crate::base::word::split_list;
 use crate::cli::Cli;
@@ -33,8 +33,10 @@ pub struct Cluster {
     pub mode: ClusterMode,
     /// The next leader gets copies of requests.
     pub has_copies: bool,
-    /// Longest wait for the peers at the start.
+    /// Longest wait for the peers after a stall.
     pub settle_max: Millis,
+    /// The same at the start, when their names may still have old addresses.
+    pub first_settle_max: Millis,
 }
 
 impl Cluster {
@@ -97,8 +99,24 @@ pub fn cluster(cli: &Cli, faults: &mut Faults) -> Option<Cluster> {
     let has_copies =
         faults.choice("--cluster-copies", &cli.cluster_copies, &[("true", true), ("false", false)]);
     let settle_max = faults.duration("--cluster-settle", &cli.cluster_settle, SETTLE_MAX.0);
+    let has_names =
+        peers.iter().any(|(host, _)| host != "localhost" && host.parse::<IpAddr>().is_err());
+    let first_settle_max =
+        if has_names && cli.cluster_settle.is_none() { SETTLE_BY_NAME_MAX } else { settle_max };
     let advertise = advertise(cli, bind, &peers, faults);
-    Some(Cluster { bind, advertise, peers, name, keys, size, etcd, mode, has_copies, settle_max })
+    Some(Cluster {
+        bind,
+        advertise,
+        peers,
+        name,
+        keys,
+        size,
+        etcd,
+        mode,
+        has_copies,
+        settle_max,
+        first_settle_max,
+    })
 }
 
 /// Returns the flag that made this node part of a cluster.

@@ -153,6 +153,7 @@ fn cluster_changes(
                 mode,
                 has_copies,
                 settle_max,
+                first_settle_max,
             } = before;
             vec![
                 ("--cluster-bind", *bind != now.bind),
@@ -164,7 +165,11 @@ fn cluster_changes(
                 ("--cluster-lease", *etcd != now.etcd),
                 ("--cluster-mode", *mode != now.mode),
                 ("--cluster-copies", *has_copies != now.has_copies),
-                ("--cluster-settle", *settle_max != now.settle_max),
+                (
+                    "--cluster-settle",
+                    *settle_max != now.settle_max
+                        || *peers == now.peers && *first_settle_max != now.first_settle_max,
+                ),
             ]
         }
         (before, now) => vec![("--cluster-bind", before.is_some() != now.is_some())],

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use super::start_error::StartError;
+use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::io::cluster_sync::{ClusterMode, ClusterSync};
 use crate::cluster::io::etcd_thread::EtcdThread;
@@ -32,6 +33,7 @@ pub struct ClusterSetup {
     mode: ClusterMode,
     /// This node exchanges journal copies with other nodes (`--cluster-copies`).
     has_copies: bool,
+    first_settle_max: Millis,
     admin: Option<SocketAddr>,
 }
 
@@ -91,6 +93,7 @@ pub fn cluster_setup(
         peers: cluster.peers.clone(),
         mode: cluster.mode,
         has_copies: cluster.has_copies,
+        first_settle_max: cluster.first_settle_max,
         admin: admin.iter().find(is_reached).map(public),
         leases: etcd.transpose().map_err(StartError::Lease)?,
     }))
@@ -127,6 +130,7 @@ impl ClusterSetup {
             counters: cluster_sync.counters.clone(),
             sync: cluster_sync,
             has_copies: self.has_copies,
+            first_settle_max: self.first_settle_max,
             admin: self.admin,
             lease_sync: self.leases,
             handle,

@@ -37,6 +37,8 @@ pub struct GossipThread {
     /// Encrypts and authenticates datagrams with the cluster's keys.
     pub seal: Seal,
     pub settings: MemberSettings,
+    /// See [`ClusterMember::with_first_settle_max`].
+    pub first_settle_max: Millis,
     pub peers: Vec<ResolvedAddresses>,
     /// Applies changes of leadership to this node's groups, and reports their state.
     pub sync: ClusterSync,
@@ -109,7 +111,8 @@ impl GossipThread {
         // A random id, because two processes may start at the same moment.
         let stamp = Stamp { process: RandomState::new().hash_one(settings.me), sequence: 0 };
         let mut socket = GossipSocket { socket, seal, stamp, counters };
-        let mut member = ClusterMember::new(settings, &[], clock.now());
+        let mut member = ClusterMember::new(settings, &[], clock.now())
+            .with_first_settle_max(self.first_settle_max);
         update_peers(&mut member, &peers);
         let mut too_many = false;
         let [mut next_look, mut next_release, mut next_copies] = [Millis(0); 3];
