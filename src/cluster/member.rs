@@ -456,10 +456,11 @@ impl ClusterMember {
         self.others.iter().filter_map(|node| self.addresses.get(node).copied())
     }
 
-    /// Returns the address of a group's next leader in line, if that node accepts journal copies.
-    pub fn next_leader(&self, group: &GroupName) -> Option<SocketAddr> {
+    /// Returns the address and process of a group's next leader in line, if that node accepts journal copies.
+    pub fn next_leader(&self, group: &GroupName) -> Option<(SocketAddr, Option<Peer>)> {
         let candidates = self.leadership.candidates(GroupKey::of(group));
-        self.journal_copy_addresses.get(candidates.iter().find(|node| **node != self.me)?).copied()
+        let next = candidates.into_iter().find(|node| *node != self.me)?;
+        Some((*self.journal_copy_addresses.get(&next)?, self.peer(next)))
     }
 
     /// Returns `node` as a transfer target, if it is alive and has announced that it accepts

@@ -95,6 +95,8 @@ struct GroupLead {
     /// nodes.
     reconnects_until: AtomicU64,
     next_leader: ArcSwapOption<SocketAddr>,
+    /// The process behind `next_leader`, if it accepts transfers.
+    next_process: ArcSwapOption<Peer>,
     other_leader: ArcSwapOption<Peer>,
     transfer: ArcSwapOption<LeadTransfer>,
 }
@@ -148,6 +150,7 @@ impl GroupState {
                 lead_certain_until: AtomicU64::new(u64::MAX),
                 reconnects_until: AtomicU64::new(0),
                 next_leader: ArcSwapOption::empty(),
+                next_process: ArcSwapOption::empty(),
                 other_leader: ArcSwapOption::empty(),
                 transfer: ArcSwapOption::empty(),
             }),
@@ -302,7 +305,15 @@ impl GroupState {
         self.lead.next_leader.load().as_deref().copied()
     }
 
-    pub fn set_next_leader(&self, listen: Option<SocketAddr>) {
+    pub fn next_process(&self) -> Option<Peer> {
+        self.lead.next_process.load().as_deref().copied()
+    }
+
+    pub fn set_next_leader(&self, next: Option<(SocketAddr, Option<Peer>)>) {
+        let (listen, process) = (next.map(|it| it.0), next.and_then(|it| it.1));
+        if self.next_process() != process {
+            self.lead.next_process.store(process.map(Arc::new));
+        }
         if self.next_leader() != listen {
             self.lead.next_leader.store(listen.map(Arc::new));
         }

@@ -245,6 +245,8 @@ struct Transfers {
     last_table_chunk_at: Option<Millis>,
     /// Since when a leadership transfer has been waiting for the endpoints' responses.
     awaits_responses_since: Option<Millis>,
+    /// The process that gets this leader's copies, and since when. The time is `None` once it has all that is held.
+    copies_to: Option<(Peer, Option<Millis>)>,
 }
 
 /// A request that another process has sent, and whose response is not known yet.
@@ -266,9 +268,10 @@ impl SentElsewhere {
 #[derive(Debug)]
 struct Transfer {
     to: Peer,
-    /// The change of leader that this transfer prepares. `None`: the receiver is already the
-    /// leader.
+    /// The change of leader that this transfer prepares. `None`: the leader stays.
     lead: Option<Arc<LeadTransfer>>,
+    /// The receiver would lead next, and lacks what was held before its copies began.
+    is_catch_up: bool,
     sources: Vec<(Arc<SourceState>, Option<Slot>)>,
     table: Option<TableExport>,
     /// Bodies still to send. An entry with indices stands for only those samples, which the

@@ -7,6 +7,7 @@
 //! | from | to | when | contents |
 //! |---|---|---|---|
 //! | the leader | its successor | on a planned stop, or at an operator's request | the table and all held requests |
+//! | the leader | a new next leader | requests from before its copies began stay held, as in an outage | the same |
 //! | a follower | the leader | it was the leader, has restarted, or finds a new leader | the requests that the leader may lack |
 //! | a mirror | the leader | it stops, the leader does not hear a source, or has started after the samples were scraped | the requests that it has acknowledged |
 //!
@@ -20,7 +21,8 @@ use std::sync::Arc;
 use super::inherited::{Inherited, RecordOrigin};
 use super::{HeldBody, LedgerDriver, OtherHolder, Transfer, Transfers};
 use crate::base::limits::{
-    COPIES_BATCH_BYTES, COPIES_FAILURE_BACKOFF, LEDGER_TRANSFER_TIMEOUT, TRANSFER_BATCH_TIMEOUT,
+    COPIES_BATCH_BYTES, COPIES_FAILURE_BACKOFF, LEDGER_TRANSFER_TIMEOUT, SENDER_LAG_MAX,
+    TRANSFER_BATCH_TIMEOUT,
 };
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::LeadTransfer;
@@ -150,8 +152,10 @@ impl LedgerDriver {
             return None;
         }
         let (lead, leader) = (self.group.lead_transfer().clone(), self.group.other_leader());
+        let next = self.follow_next_leader(at.now);
         let is_wanted = |it: &Transfer| match (&it.lead, &lead) {
             (Some(own), Some(wanted)) => Arc::ptr_eq(own, wanted),
+            (None, None) if it.is_catch_up => Some(it.to) == next,
             (None, None) => Some(it.to) == leader,
             (Some(_), None) | (None, Some(_)) => false,
         };
@@ -163,6 +167,7 @@ impl LedgerDriver {
             }
             (Some(current), _) => current,
             (None, Some(lead)) => self.begin_lead_transfer(lead, at.now)?,
+            (None, None) if next.is_some() => self.begin_catch_up(at.now)?,
             (None, None) => self.begin_transfer_to(leader?, at.now)?,
         };
         let batch = self.next_batch(&mut transfer, at);
@@ -180,16 +185,41 @@ impl LedgerDriver {
         let waited = now.since(*self.transfers.awaits_responses_since.get_or_insert(now));
         (self.unanswered == 0 || waited >= TRANSFER_BATCH_TIMEOUT).then_some(())?;
         self.transfers.awaits_responses_since = None;
+        let requests = self.bodies.keys().copied().collect();
+        Some(Transfer { lead: Some(lead.clone()), requests, ..self.build_whole_transfer(lead.to) })
+    }
+
+    /// Returns the process that gets this leader's copies, and notes when that changes. A mirror has the requests from their sources.
+    fn follow_next_leader(&mut self, now: Millis) -> Option<Peer> {
+        let is_copying =
+            self.ledger.role() == LedgerRole::Leads && !self.context.settings.load().is_mirror;
+        let next = self.group.next_process().filter(|_| is_copying);
+        if self.transfers.copies_to.map(|it| it.0) != next {
+            self.transfers.copies_to = next.map(|it| (it, Some(now)));
+        }
+        next
+    }
+
+    /// Starts a transfer to the next leader, unless the requests that it lacks have been settled in their usual time.
+    fn begin_catch_up(&mut self, now: Millis) -> Option<Transfer> {
+        let (to, since) = self.transfers.copies_to.as_mut()?;
+        let (to, since) = (*to, since.take_if(|it| now.since(*it) >= SENDER_LAG_MAX)?);
+        self.bodies
+            .values()
+            .any(|it| it.arrived <= since)
+            .then(|| Transfer { is_catch_up: true, ..self.build_whole_transfer(to) })
+    }
+
+    fn build_whole_transfer(&self, to: Peer) -> Transfer {
         let known = self.ranking.sources.iter().map(|(_, source)| source.clone()).collect();
         // An unacknowledged request is left to its sender. But a sender has a queue for each mirror,
         // and an earlier process of the next leader may have acknowledged it.
         let is_mirror = self.context.settings.load().is_mirror;
         let due = self.ledger.unsettled(|_, custody| is_mirror || custody == Custody::Ledger);
-        let mut transfer = self.build_transfer(lead.to, due, known);
+        let mut transfer = self.build_transfer(to, due, known);
         transfer.unsent.extend(self.unread.iter().map(|body| (body.clone(), None)));
         let table = (!transfer.sources.is_empty()).then(|| self.ledger.begin_export());
-        let requests = self.bodies.keys().copied().collect();
-        Some(Transfer { lead: Some(lead), table, requests, ..transfer })
+        Transfer { table, ..transfer }
     }
 
     /// Starts the transfer to a new leader before its first report of stored samples is applied.
@@ -257,6 +287,7 @@ impl LedgerDriver {
         Transfer {
             to,
             lead: None,
+            is_catch_up: false,
             sources,
             table: None,
             unsent,
@@ -306,6 +337,11 @@ impl LedgerDriver {
         match (result, &transfer.lead) {
             (Ok(()), _) => drop(transfer.unsent.drain(..transfer.in_batch)),
             (Err(why), Some(lead)) => return drop(lead.result.set(Err(why))),
+            // The next attempt begins anew, after the same wait.
+            (Err(_), None) if transfer.is_catch_up => {
+                self.transfers.copies_to = None;
+                return;
+            }
             // A new transfer would lack what the leader's later samples and low mark have covered
             // meanwhile, so this one is resumed. It keeps its bodies in memory for a window at most.
             (Err(_), None) => {
