@@ -201,7 +201,25 @@ impl AdminState {
         {
             reasons.extend(self.slow_handovers());
         }
+        // Only some groups' senders need to have found out. If this node led any, all nodes might drop out together.
+        let unreached =
+            Vec::from_iter(groups.values().filter_map(|it| it.unreached_leader(self.clock.now())));
+        if groups
+            .values()
+            .all(|it| is_leaderless(it) || unreached.iter().any(|to| it.is_leader_at(*to)))
+        {
+            reasons.extend(self.unreached_leader());
+        }
         reasons
+    }
+
+    fn unreached_leader(&self) -> Option<Fault> {
+        let leader =
+            self.groups.all().values().find_map(|it| it.unreached_leader(self.clock.now()))?;
+        Some(FaultKind::NoLeader.fault(format!(
+            "the leader at {leader} sends datagrams, but takes no relayed requests (let the nodes \
+             connect to each other's data port: a mesh needs it in the headless Service)"
+        )))
     }
 
     /// Returns whether a group's sources get 503 because it has no leader, or because a hand-over
@@ -232,7 +250,8 @@ impl AdminState {
         faults.extend(lost.map(|text| FaultKind::SamplesLost.fault(text)));
         let upstreams = self.upstreams.load();
         let queued = upstreams.endpoints.iter().filter_map(|it| missing_address(it));
-        let further: Vec<Fault> = queued.filter(|it| !faults.contains(it)).collect();
+        let further: Vec<Fault> =
+            queued.chain(self.unreached_leader()).filter(|it| !faults.contains(it)).collect();
         faults.extend(further);
         faults.extend(upstreams.endpoints.iter().flat_map(|it| self.endpoint_faults(it)));
         faults.extend(upstreams.queues.iter().filter_map(removed_queue_fault));

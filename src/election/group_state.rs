@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use crossbeam::utils::CachePadded;
 
-use crate::base::limits::GROUPS_MAX;
+use crate::base::limits::{ERROR_SHOWN_FOR, GROUPS_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::delivery_marks::DeliveryMarks;
 use crate::election::group_values::GroupValues;
@@ -99,6 +99,8 @@ struct GroupLead {
     next_process: ArcSwapOption<Peer>,
     other_leader: ArcSwapOption<Peer>,
     transfer: ArcSwapOption<LeadTransfer>,
+    /// The leader that has not taken a relayed request in time, and when.
+    unreached: ArcSwapOption<(SocketAddr, Millis)>,
 }
 
 /// A request to transfer a group's ledger to the next leader. The group is paused meanwhile.
@@ -150,6 +152,7 @@ impl GroupState {
                 lead_certain_until: AtomicU64::new(u64::MAX),
                 reconnects_until: AtomicU64::new(0),
                 next_leader: ArcSwapOption::empty(),
+                unreached: ArcSwapOption::empty(),
                 next_process: ArcSwapOption::empty(),
                 other_leader: ArcSwapOption::empty(),
                 transfer: ArcSwapOption::empty(),
@@ -303,6 +306,19 @@ impl GroupState {
     /// Returns the address of the next leader in line, which receives copies of requests.
     pub fn next_leader(&self) -> Option<SocketAddr> {
         self.lead.next_leader.load().as_deref().copied()
+    }
+
+    /// Records that relaying to a leader has failed for a request's whole wait, or with `None` that it works.
+    pub fn set_unreached_leader(&self, failure: Option<(SocketAddr, Millis)>) {
+        if self.lead.unreached.load().as_deref() != failure.as_ref() {
+            self.lead.unreached.store(failure.map(Arc::new));
+        }
+    }
+
+    /// Returns the current leader's address if relaying to it has recently failed.
+    pub fn unreached_leader(&self, now: Millis) -> Option<SocketAddr> {
+        let (leader, at) = self.lead.unreached.load().as_deref().copied()?;
+        (self.is_leader_at(leader) && now.since(at) < ERROR_SHOWN_FOR).then_some(leader)
     }
 
     pub fn next_process(&self) -> Option<Peer> {

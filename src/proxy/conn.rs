@@ -597,7 +597,11 @@ impl SourceConn {
                 self.core.handle.counters.add(Counter::Parked, 1);
                 self.core.now().after(LEADER_WAIT_TIMEOUT)
             });
-            self.park(due).await?;
+            let parked = self.park(due).await;
+            if let (Err(Refusal::NoLeader), Relay(to)) = (parked, route) {
+                self.resolver.group().set_unreached_leader(Some((to, self.core.now())));
+            }
+            parked?;
             // The source may have moved to another seat meanwhile.
             self.resolver.attach()?;
             route = self.resolver.decide(request.payload())?;

@@ -13,6 +13,8 @@ spec:
   selector: {{- include "highlander.selector" . | nindent 4 }}
   ports:
     - {name: gossip, port: 6746, protocol: UDP}
+    # A mesh lets nodes connect to each other only at the ports that stand here.
+    - {name: data, port: 9091, appProtocol: tcp}
 ---
 # Takes the data. Any node can be reached: one that does not lead relays to the leader.
 apiVersion: v1

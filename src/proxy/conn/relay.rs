@@ -210,6 +210,7 @@ impl SourceConn {
                 return LeaderAnswer::WantsSnappy;
             }
             if !is_misdirected(answer.status, head) {
+                self.resolver.group().set_unreached_leader(None);
                 return LeaderAnswer::Answered(upstream, answer);
             }
             exchange::discard(&context, upstream, &answer);

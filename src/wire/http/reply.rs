@@ -180,7 +180,8 @@ impl Refusal {
     }
 
     /// Returns whether the connection can stay open after this refusal. It closes if the end of the
-    /// request is uncertain or was not read, because the next request could not be found.
+    /// request is uncertain or was not read, because the next request could not be found. It also closes
+    /// if a new connection may reach a node that can deliver.
     pub fn persistence(&self) -> Persistence {
         match self {
             Refusal::Head(_)
@@ -198,6 +199,7 @@ impl Refusal {
             | Refusal::RelayTokenStale
             | Refusal::RelayTokenForeign
             | Refusal::TooManyConnections
+            | Refusal::NoLeader
             | Refusal::ShuttingDown => Persistence::Close,
             Refusal::RemoteWriteOnly
             | Refusal::BodyMalformed
@@ -218,7 +220,6 @@ impl Refusal {
             | Refusal::Behind
             | Refusal::Ahead
             | Refusal::PromotionReserved
-            | Refusal::NoLeader
             | Refusal::NotLeader
             | Refusal::HoldDirFailed
             | Refusal::CopiesUnreadable
