@@ -97,6 +97,8 @@ pub struct ClusterMember {
     leadership: Leadership,
     /// The votes for majority leases that this node has given.
     promises: LeasePromises,
+    /// This node has come beyond `--cluster-size`, and gives no votes.
+    is_surplus: bool,
     /// The votes that this node has received. `None` unless majority leases are used.
     majority_promises: Option<HeldPromises>,
     /// Set while this node is still collecting the groups' statuses from its peers.
@@ -142,6 +144,7 @@ impl ClusterMember {
             replays: ReplayProtection::default(),
             leadership: Leadership::new(me, listen, of_leader),
             promises: LeasePromises::new(now),
+            is_surplus: false,
             majority_promises,
             settling: None,
             spreading: Spreading::default(),
@@ -266,13 +269,15 @@ impl ClusterMember {
                 }
             }
             // With more nodes than configured, two of them might each have a majority.
-            ClusterMessage::LeaseRequest(..) if self.exceeds_cluster_size() => {}
+            ClusterMessage::LeaseRequest(..) if self.is_surplus => {}
             // A node that is not a live member in this generation cannot use a lease, and its
             // request may be a replay.
             ClusterMessage::LeaseRequest(from, ..) if !self.others.contains(&from) => {}
             ClusterMessage::LeaseRequest(from, request, wanted) => {
                 self.on_lease_request(from, request, wanted, now)
             }
+            // That node may have been given a larger size.
+            ClusterMessage::LeaseGrant(from, ..) if self.is_beyond_size(from) => {}
             ClusterMessage::LeaseGrant(from, request, keys) => {
                 self.on_lease_grant(from.address, request, &keys, now)
             }
@@ -403,11 +408,28 @@ impl ClusterMember {
         self.peers.is_empty() && self.unresolved_peers == 0 && self.others.is_empty()
     }
 
-    /// True if there are more nodes than `--cluster-size` says. Then this node promises nothing.
+    /// True if there are more nodes than `--cluster-size` says. Then only the oldest vote.
     pub fn exceeds_cluster_size(&self) -> bool {
         match self.settings.leases {
             LeaseKind::Majority(size) => self.others.len() >= size,
             LeaseKind::None | LeaseKind::External => false,
+        }
+    }
+
+    /// Returns whether a live node has started after as many others as `--cluster-size` says.
+    fn is_beyond_size(&self, node: Node) -> bool {
+        let LeaseKind::Majority(size) = self.settings.leases else { return false };
+        let age = |it: &Node| (it.generation, it.address);
+        self.others.iter().chain([&self.me]).filter(|it| age(it) < age(&node)).count() >= size
+    }
+
+    /// A surplus node begins to vote only in a complete cluster: on its side of a partition it might make a second majority.
+    fn update_surplus(&mut self, now: Millis) {
+        let is_complete = matches!(self.settings.leases, LeaseKind::Majority(size) if self.others.len() + 1 >= size);
+        let is_surplus = self.is_beyond_size(self.me) || self.is_surplus && !is_complete;
+        if std::mem::replace(&mut self.is_surplus, is_surplus) && !is_surplus {
+            // The votes of the node that it replaces must expire first.
+            self.promises = LeasePromises::new(now);
         }
     }
 
@@ -561,9 +583,9 @@ impl ClusterMember {
         let wanted = self.leadership.leases_wanted(now);
         for some in wanted.chunks(KEYS_PER_MESSAGE_MAX) {
             let request = majority_promises.ask(now);
-            let own = some
-                .iter()
-                .filter(|(key, _)| self.promises.give(*key, self.me.address, request, now));
+            let own = some.iter().filter(|(key, _)| {
+                !self.is_surplus && self.promises.give(*key, self.me.address, request, now)
+            });
             let own: Vec<GroupKey> = own.map(|(key, _)| *key).collect();
             majority_promises.on_grant(self.me.address, request, &own);
             let ask = ClusterMessage::LeaseRequest(self.me, request, some.to_vec());
@@ -654,6 +676,7 @@ impl ClusterMember {
             self.others = self.swim.members().collect();
             let was_taken_for_dead = me != self.me;
             self.me = me;
+            self.update_surplus(now);
             if was_taken_for_dead && self.settings.leases == LeaseKind::None {
                 self.start_settling(now);
                 self.settle_after_suspicions(now);

@@ -450,10 +450,30 @@ fn nothing_is_sent_so_late_that_it_leaves_when_the_lease_is_over() {
 }
 
 #[test]
-fn of_more_nodes_than_were_counted_on_nobody_gets_a_lease() {
-    assert_eq!(one_of_three(2).leaders().len(), 1);
-    let leaders = one_of_three(3).leaders();
-    assert!(leaders.is_empty(), "two of four and two of four are majorities of three");
+fn a_node_beyond_the_size_stops_nobody_and_has_no_vote() {
+    for others in 2..=4 {
+        assert_eq!(one_of_three(others).leaders().len(), 1, "{others}");
+    }
+    let node = |place| Node { address: address(place), generation: 1000 * place as u64 };
+    let settings = MemberSettings {
+        me: node(4),
+        listen: address(4),
+        leases: LeaseKind::Majority(3),
+        settle_max: SETTLE_MAX,
+        seed: 1,
+    };
+    let mut member = ClusterMember::new(settings, &[], Millis(1));
+    for (step, (others, votes)) in (1..).zip([(1..4, false), (3..4, false), (2..4, true)]) {
+        member.others = others.map(node).collect();
+        member.update_surplus(LEASE.times(step));
+        let request = ClusterMessage::LeaseRequest(
+            node(3),
+            LeaseRequestId(step),
+            vec![(GroupKey(1), Term(1))],
+        );
+        assert_eq!(member.on_message(request, LEASE.times(step + 1)), Ok(()));
+        assert_eq!(member.take_datagrams().len(), usize::from(votes), "{step}");
+    }
 }
 
 #[test]

@@ -176,7 +176,7 @@ impl GossipThread {
                 != std::mem::replace(&mut too_many, member.exceeds_cluster_size())
                 && too_many
             {
-                log.error("there are more nodes than --cluster-size says: nobody gets a lease");
+                log.warn("there are more nodes than --cluster-size says: the latest have no vote");
             }
             exchange_reports(&mut member, &handle);
             let changes = member.take_changes();
