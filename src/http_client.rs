@@ -6,16 +6,15 @@
 //! version bounds, or headers for `CONNECT`.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::sync::mpsc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use rustls::{ClientConnection, StreamOwned};
 
+use crate::runtime::remembered_names;
 use crate::tls::files::{ClientTlsFiles, Pem, ServerVerification, client_config};
 use crate::tls::versions::TlsVersions;
 use crate::tls::{ClientTls, server_name};
@@ -228,19 +227,15 @@ pub fn tls_to(
     Ok(ClientTls::new(config, server_name(host).ok_or(ErrorKind::InvalidInput)?))
 }
 
-/// Resolves `host:port`. The system's resolver has no timeout, so it runs on a thread that can be
-/// abandoned.
+/// Resolves `host:port`.
 fn resolve(address: &str, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let port: u16 = port.parse().map_err(|_| io::Error::other("invalid port value"))?;
-    let host = host.trim_matches(['[', ']']).to_owned();
+    let host = host.trim_matches(['[', ']']);
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
-    let (sender, found) = mpsc::channel();
-    let look_up = move || _ = sender.send((host, port).to_socket_addrs().map(Vec::from_iter));
-    thread::Builder::new().name("lookup".into()).spawn(look_up)?;
-    found.recv_timeout(timeout).map_err(|_| timeout_error())?
+    remembered_names::look_up(host, port, timeout).map_err(name_timeout)
 }
 
 /// A blocking socket whose reads and writes share one deadline, then fail with `TimedOut`.

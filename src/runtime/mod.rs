@@ -12,5 +12,6 @@ pub mod named_file;
 pub mod pending_replies;
 pub mod planted_panic;
 pub mod process;
+pub mod remembered_names;
 pub mod resolver;
 pub mod waker;
