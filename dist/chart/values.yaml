@@ -58,6 +58,13 @@ configInSecret: false
 clusterKey:
   existingSecret: ""
 
+# A password for the admin listener; probes need none. Or a Secret of yours, with `web.yml` as in docs/security.md, and
+# with `username` and `password` for the ServiceMonitor.
+adminAuth:
+  username: admin
+  password: ""
+  existingSecret: ""
+
 # A disk for each node, at /var/lib/highlander: an endpoint with `delivery: queued` needs it. Held
 # requests take up to 2 GiB of it. Without a disk they lie in an emptyDir, which outlives a crash but not the pod.
 persistence:

@@ -257,7 +257,7 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
             (None, _) | (_, false) => Persistence::Close,
         };
         let page = match who {
-            None => Page::text(PageStatus::Unauthorized, "a name and a password are needed\n"),
+            None => answer_stranger(&request, server),
             Some(who) => answer(&request, server, &who, from),
         };
         let body: &[u8] = if request.is_head { &[] } else { &page.body };
@@ -353,6 +353,25 @@ impl PageOrigin {
             true => PageOrigin::Address,
             false => PageOrigin::Name,
         }
+    }
+}
+
+/// Answers a probe, which has no password, without the reasons: they name tenants and addresses.
+fn answer_stranger(request: &AdminRequest, server: &AdminServer) -> Page {
+    let state = server.node.get().map(|it| &it.state);
+    let (word, is_so) =
+        match (request.path(), request.is_get_or_head && request.authorization.is_none()) {
+            (b"/-/healthy", true) => {
+                ("healthy", state.is_none_or(|it| it.unhealthy_reasons().is_empty()))
+            }
+            (b"/-/ready", true) => {
+                ("ready", state.is_some_and(|it| it.unready_reasons().is_empty()))
+            }
+            _ => return Page::text(PageStatus::Unauthorized, "a name and a password are needed\n"),
+        };
+    match is_so {
+        true => Page::text(PageStatus::Ok, &format!("{word}\n")),
+        false => Page::text(PageStatus::Unavailable, &format!("not {word}\n")),
     }
 }
 

@@ -28,6 +28,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- .Values.clusterKey.existingSecret | default (printf "%s-keys" (include "highlander.name" .)) -}}
 {{- end -}}
 
+{{/* Name of the Secret with the admin listener's users; empty without any. */}}
+{{- define "highlander.adminSecret" -}}
+{{- with .Values.adminAuth -}}
+{{- .existingSecret | default (ternary "" (print (include "highlander.name" $) "-admin") (empty .password)) -}}
+{{- end -}}
+{{- end -}}
+
 {{/* Name of the pods' account; empty for the namespace's default. An upgrade may reuse values without the key. */}}
 {{- define "highlander.account" -}}
 {{- with .Values.serviceAccount -}}
@@ -69,6 +76,9 @@ cluster_lease_password_file cluster_mode cluster_copies cluster_settle remote_wr
 {{- $_ := set $config "merge" "off" -}}
 {{- else if ne (.Values.merge | default "series") "series" -}}
 {{- $_ := set $config "merge" .Values.merge -}}
+{{- end -}}
+{{- if include "highlander.adminSecret" . -}}
+{{- $_ := set $config "admin_web_config" "/etc/highlander-admin/web.yml" -}}
 {{- end -}}
 {{- if .Values.replicaLabels -}}
 {{- $_ := set $config "replica_labels" (join "," .Values.replicaLabels) -}}

@@ -17,4 +17,9 @@ spec:
     # The Service does not lead to this port, but each of its pods has it.
     - targetPort: admin
       interval: {{ .Values.serviceMonitor.interval }}
+      {{- with include "highlander.adminSecret" . }}
+      basicAuth:
+        username: {name: {{ . }}, key: username}
+        password: {name: {{ . }}, key: password}
+      {{- end }}
 {{- end }}

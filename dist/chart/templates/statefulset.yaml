@@ -137,6 +137,9 @@ spec:
             {{- if $is_cluster }}
             - {name: keys, mountPath: /etc/highlander-keys, readOnly: true}
             {{- end }}
+            {{- if include "highlander.adminSecret" . }}
+            - {name: admin, mountPath: /etc/highlander-admin, readOnly: true}
+            {{- end }}
             {{- if $secrets }}
             - {name: secrets, mountPath: /etc/highlander-secrets, readOnly: true}
             {{- end }}
@@ -161,6 +164,10 @@ spec:
         {{- if $is_cluster }}
         - name: keys
           secret: {secretName: {{ include "highlander.secret" . }}, defaultMode: 0440}
+        {{- end }}
+        {{- with include "highlander.adminSecret" . }}
+        - name: admin
+          secret: {secretName: {{ . }}, defaultMode: 0440}
         {{- end }}
         {{- with $secrets }}
         - name: secrets
