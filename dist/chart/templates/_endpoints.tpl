@@ -77,6 +77,7 @@ here, and not in the pod.
 {{- $key = get $renamed $key | default $key -}}
 {{- $path := print $.path "." $typed -}}
 {{- $is_map := kindIs "map" $value -}}
+{{- include "highlander.value" (list $path $key $value) -}}
 {{- if has $key (list "url" "token_url") -}}
 {{- include "highlander.url" (list $path $value) -}}
 {{- end -}}

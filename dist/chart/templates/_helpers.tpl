@@ -96,9 +96,6 @@ cluster_lease_password_file cluster_mode cluster_copies cluster_settle remote_wr
 {{- $_ := set $config "cluster_connect" $nodes -}}
 {{- $_ := set $config "cluster_key_file" "/etc/highlander-keys/keys" -}}
 {{- end -}}
-{{- if gt $replicas 2 -}}
-{{- $_ := set $config "cluster_size" $replicas -}}
-{{- end -}}
 {{- $known := regexSplit "[ \n]" (include "highlander.keys" .) -1 -}}
 {{- range $typed, $value := .Values.config -}}
 {{- $key := regexReplaceAll "([a-z0-9])([A-Z])" $typed "${1}_${2}" | lower | replace "-" "_" | replace "." "_" -}}
@@ -116,7 +113,11 @@ cluster_lease_password_file cluster_mode cluster_copies cluster_settle remote_wr
 {{- include "highlander.section" (dict "given" $given "out" dict "kind" "stanza" "path" (printf "config.%s[%d]" $typed $number) "result" (dict "sources" list)) -}}
 {{- end -}}
 {{- end -}}
+{{- include "highlander.value" (list (print "config." $typed) $key $value) -}}
 {{- $_ := set $config $key $value -}}
+{{- end -}}
+{{- if and (gt $replicas 2) (not $config.cluster_lease) (not (hasKey $config "cluster_size")) -}}
+{{- $_ := set $config "cluster_size" $replicas -}}
 {{- end -}}
 {{- /* The program takes either `remote` with its options, or `remote_write`. */ -}}
 {{- if $config.remote -}}
@@ -128,12 +129,7 @@ cluster_lease_password_file cluster_mode cluster_copies cluster_settle remote_wr
 {{- end -}}
 {{- end -}}
 {{- end -}}
-{{- with dig "limits" "memory" "" (.Values.resources | default dict) -}}
-{{- $hold := include "highlander.bytes" (list $config.hold_memory 1024) | float64 -}}
-{{- if gt $hold (include "highlander.bytes" (list . 1000) | float64) -}}
-{{- fail (printf "holdMemory %v is above resources.limits.memory %v: the pod would be killed when an outage fills it" $config.hold_memory .) -}}
-{{- end -}}
-{{- end -}}
+{{- include "highlander.check" (list . $config) -}}
 {{- toYaml $config -}}
 {{- end -}}
 

@@ -75,7 +75,17 @@ fn with_its_defaults_the_chart_is_the_manifest() {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn the_program_takes_the_configuration_of_all_values() {
-    let cases: [(&str, &[&str]); 5] = [
+    let cases: [(&str, &[&str]); 7] = [
+        (
+            "chart-fleet",
+            &[
+                "enabled=true",
+                "groupLabels={cluster}",
+                "adminAuth.password=secret",
+                "serviceMonitor.enabled=true",
+            ],
+        ),
+        ("chart-etcd", &["replicas=3", "config.cluster_lease=etcd://etcd:2379"]),
         ("chart-default", &[]),
         ("chart-one", &["replicas=1", "replicaLabels=null"]),
         ("chart-three", &["replicas=3", "persistence.size=5Gi", "networkPolicy.enabled=false"]),
@@ -283,6 +293,16 @@ fn a_value_that_would_stop_the_pod_fails_the_installation() {
             "remoteWrite[0].sigv4.accessKey.name=aws",
             "accessKey needs the name of a Secret, and its key",
         ),
+        ("holdMemory=1GiB", "is not below"),
+        ("config.hold_window=60", "must be a duration"),
+        ("config.logLevel=loud", "must be debug, info"),
+        ("config.max_groups=2000", "more than the 1000"),
+        ("groupLabels={__replica__}", "both have __replica__"),
+        ("remoteWrite[0].delivery=queued", "needs both"),
+        (
+            "remoteWrite[0].delivery=queued,remoteWrite[0].queue.dir=/var/lib/highlander/q",
+            "needs a disk",
+        ),
         ("config.hold_windw=1m", "config.hold_windw is no key"),
         ("config.remote=storage:8428", "config.remote must begin with http://"),
         ("config.remote_user=ann", "config.remote_user needs config.remote"),
@@ -292,9 +312,9 @@ fn a_value_that_would_stop_the_pod_fails_the_installation() {
         ("remoteWrite[0].proxyUrl=socks5://a", "proxyUrl must begin with http://"),
         ("remoteWrite[0].url=storage:8428/w", "remoteWrite[0].url must begin with http://"),
         ("remoteWrite[0].oauth2.tokenUrl=login/token", "tokenUrl must begin with http://"),
-        ("holdMemory=1.5GiB", "holdMemory 1.5GiB is above resources.limits.memory 1Gi"),
-        ("resources.limits.memory=520M", "is above"),
-        ("config.hold_memory=2G", "is above"),
+        ("holdMemory=1.5GiB", "holdMemory 1.5GiB is not below resources.limits.memory 1Gi"),
+        ("resources.limits.memory=520M", "is not below"),
+        ("config.hold_memory=2G", "is not below"),
     ] {
         let (is_good, text) =
             helm(&["template", "highlander"], &["remoteWrite[0].url=http://a/w", value]);
@@ -314,8 +334,10 @@ fn the_keys_of_each_stanza_in_the_manual_pass_the_chart_unchanged() {
     let stanzas = examples
         .flat_map(|it| documents(it)[0]["remote_write"].as_array().cloned().unwrap_or_default());
     let stanzas = Value::from_iter(stanzas);
-    let (is_good, text) =
-        helm(&["template", "highlander", "--set-json", &format!("remoteWrite={stanzas}")], &[]);
+    let (is_good, text) = helm(
+        &["template", "highlander", "--set-json", &format!("remoteWrite={stanzas}")],
+        &["persistence.size=5Gi"],
+    );
     assert!(is_good && stanzas[8].is_object(), "{text}");
     assert_eq!(configuration_of(&documents(&text))["remote_write"], stanzas);
 }

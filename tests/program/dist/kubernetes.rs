@@ -55,6 +55,10 @@ impl Pod {
         let text = text.replace("/etc/highlander-keys/keys", &keys.to_string_lossy());
         let text = text.replace("/var/lib/highlander", &folder.to_string_lossy());
         let text = text.replace("/etc/highlander-secrets", &folder.to_string_lossy());
+        let text = text.replace("/etc/highlander-admin", &folder.to_string_lossy());
+        for users in manifests.iter().filter_map(|it| it["stringData"]["web.yml"].as_str()) {
+            fs::write(folder.join("web.yml"), users).expect("a new file");
+        }
         fs::write(&file, text).expect("a new file");
         // Each key of a Secret or ConfigMap holds its own name.
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
