@@ -1,5 +1,6 @@
 # Alert rules for Prometheus. Scrape all nodes of a cluster in one job whose name begins with `highlander`, and each
-# further cluster in a job of its own. A critical alert means that data is being lost or doubled, or soon will be.
+# further cluster in a job or namespace of its own.
+# A critical alert means that data is being lost or doubled, or soon will be.
 #
 # RUNBOOK.md explains each alert under its name. Publish it where your team reads, and put its address into the
 # `runbook_url`s; the chart does so with `prometheusRule.runbookUrl`.
@@ -7,11 +8,14 @@ groups:
   - name: highlander
     rules:
       - alert: HighlanderDown
-        expr: up{job=~"highlander.*"} == 0
+        # Pods that are gone are no targets any more.
+        expr: >-
+          up{job=~"highlander.*"} == 0
+          or max by (namespace, job) (max_over_time(up{job=~"highlander.*"}[6h])) unless on (namespace, job) up
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} does not answer'
+          summary: '{{ or $labels.instance $labels.job }} does not answer'
           runbook_url: RUNBOOK.md#highlanderdown
 
       - alert: HighlanderFault
@@ -40,13 +44,15 @@ groups:
       - alert: HighlanderNothingPromoted
         # An additional seat, such as `#2`, may vanish because its sources have moved, so it counts only with the fault.
         # The sources keep their data while no node runs or leads: that is HighlanderDeliveryStopped.
+        # A Prometheus shard may scrape only some nodes. Then it goes by their faults alone, here and below.
         expr: >-
-          (max by (job, tenant, group) (max_over_time(highlander_promoted_info{group!~".*#[0-9]+"}[1h]))
-            or (max by (job, tenant, group) (max_over_time(highlander_promoted_info[1h]))
-              and on (job) highlander_faults{kind="nothing_promoted"} > 0))
-          unless on (job, tenant, group) highlander_promoted_info
-          unless on (job, tenant, group) max by (job, tenant, group) (highlander_leader) == 0
-          and on (job) up == 1
+          (max by (namespace, job, tenant, group) (max_over_time(highlander_promoted_info{group!~".*#[0-9]+"}[1h]))
+              unless on (namespace, job) max by (namespace, job) (highlander_cluster_members) > count by (namespace, job) (highlander_cluster_members)
+            or (max by (namespace, job, tenant, group) (max_over_time(highlander_promoted_info[1h]))
+              and on (namespace, job) highlander_faults{kind="nothing_promoted"} > 0))
+          unless on (namespace, job, tenant, group) highlander_promoted_info
+          unless on (namespace, job, tenant, group) max by (namespace, job, tenant, group) (highlander_leader) == 0
+          and on (namespace, job) up == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -56,11 +62,14 @@ groups:
       - alert: HighlanderDeliveryStopped
         # Nothing is lost yet: a Prometheus keeps its data for two hours.
         expr: >-
-          max by (job) (up{job=~"highlander.*"}) == 0
-          or max by (job, tenant, group) (highlander_leader) == 0
-          or max by (job, instance) (highlander_verdict == 2
-            unless on (job, instance) highlander_faults{kind=~"samples_lost|nothing_promoted"} > 0)
-          or max by (job, instance) (highlander_faults{kind=~"core_stuck|refusals|no_address"}) > 0
+          max by (namespace, job) (up{job=~"highlander.*"}) == 0
+          or max by (namespace, job) (max_over_time(up{job=~"highlander.*"}[6h])) unless on (namespace, job) up
+          or max by (namespace, job, tenant, group) (highlander_leader) == 0
+            unless on (namespace, job) (max by (namespace, job) (highlander_cluster_members) > count by (namespace, job) (highlander_cluster_members)
+              unless on (namespace, job) highlander_faults{kind="no_leader"} > 0)
+          or max by (namespace, job, instance) (highlander_verdict == 2
+            unless on (namespace, job, instance) highlander_faults{kind=~"samples_lost|nothing_promoted"} > 0)
+          or max by (namespace, job, instance) (highlander_faults{kind=~"core_stuck|refusals|no_address"}) > 0
         for: 15m
         labels: {severity: critical}
         annotations:
@@ -68,7 +77,7 @@ groups:
           runbook_url: RUNBOOK.md#highlanderdeliverystopped
 
       - alert: HighlanderTwoLeaders
-        expr: sum by (job, tenant, group) (highlander_leader) > 1
+        expr: sum by (namespace, job, tenant, group) (highlander_leader) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -77,8 +86,8 @@ groups:
 
       - alert: HighlanderNoStandby
         expr: >-
-          max by (job, tenant, group) (count by (job, instance, tenant, group) (min_over_time(highlander_source_silence_seconds[11m]) < 120)) < 2
-          and on (job, tenant, group) highlander_promoted_info
+          max by (namespace, job, tenant, group) (count by (namespace, job, instance, tenant, group) (min_over_time(highlander_source_silence_seconds[11m]) < 120)) < 2
+          and on (namespace, job, tenant, group) highlander_promoted_info
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -148,3 +148,30 @@ tests:
       - expr: count by (group) (ALERTS{alertname="HighlanderNoStandby", alertstate="firing"})
         eval_time: 40m
         exp_samples: [{labels: '{group="alone"}', value: 1}]
+
+  - name: a shard sees only a node that has given its groups away, and two namespaces have one job
+    interval: 15s
+    input_series:
+      - {series: 'up{namespace="shard",job="highlander",instance="a"}', values: '1x200'}
+      - {series: 'highlander_cluster_members{namespace="shard",job="highlander",instance="a"}', values: '2x200'}
+      - {series: 'highlander_leader{group="relayed",namespace="shard",job="highlander",instance="a"}', values: '0x200'}
+      - {series: 'highlander_promoted_info{group="moved",namespace="shard",job="highlander",instance="a"}', values: '1x4 stale'}
+      - {series: 'highlander_leader{namespace="one",job="highlander",instance="b"}', values: '1x200'}
+      - {series: 'highlander_leader{namespace="two",job="highlander",instance="c"}', values: '1x200'}
+    alert_rule_test:
+      - {eval_time: 40m, alertname: HighlanderNothingPromoted, exp_alerts: []}
+      - {eval_time: 40m, alertname: HighlanderDeliveryStopped, exp_alerts: []}
+      - {eval_time: 40m, alertname: HighlanderTwoLeaders, exp_alerts: []}
+
+  - name: all pods of one namespace are gone, and one of another is replaced
+    interval: 15s
+    input_series:
+      - {series: 'up{namespace="one",job="highlander",instance="a"}', values: '1x4 stale'}
+      - {series: 'up{namespace="two",job="highlander",instance="b"}', values: '1x4 stale'}
+      - {series: 'up{namespace="two",job="highlander",instance="c"}', values: '_x6 1x200'}
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="HighlanderDown",namespace="one"}', value: 1}
+          - {labels: '{alertname="HighlanderDeliveryStopped",namespace="one"}', value: 1}
