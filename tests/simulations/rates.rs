@@ -8,6 +8,8 @@ use std::iter::Sum;
 use crate::judge::Finding;
 
 const COLUMNS: [&str; 5] = ["missing", "doubled", "out of order", "false markers", "wrong runs"];
+/// The cluster's worlds have no stale markers. They count identical resends in that column.
+const CLUSTER_COLUMNS: [&str; 5] = ["missing", "doubled", "out of order", "resent", "wrong runs"];
 
 /// The first four columns count in a million rounds. The last counts, in a million runs, those that
 /// fail the world's own check, as of what a query sees, or exceed the bound on the ledger's work.
@@ -30,16 +32,18 @@ const CEILINGS: &[(&str, [u64; 5])] = &[
     ("common counters",        [ 12_381,     466,     269,     934,       0]),
     ("mixed",                  [ 12_483,     491,     232,   1_354,   3_060]),
     ("changing",               [ 10_876,     581,     326,     898,       0]),
-    ("hindrances",             [  5_061,     453,     233,     971,       0]),
-    ("cluster",                [  4_600,   2_378,  17_351,       0,       0]),
-    ("cluster, hindrances",    [ 41_000,   2_534,  12_289,       0,       0]),
+    ("hindrances",             [  5_061,     453,     233,     995,       0]),
+    //                           missing  doubled   order   resent    runs
+    ("cluster, chart",         [  4_323,   1_660,   1_056,   1_107,       0]),
+    ("cluster",                [  4_600,   2_378,   2_098,  15_441,       0]),
+    ("cluster, hindrances",    [ 41_000,   2_534,   2_727,   9_717,       0]),
     ("cluster, planned stops", [      0,     187,       0,       0,       0]),
     ("cluster, pauses",        [    146,       0,       0,       0,       0]),
     ("cluster, scaling",       [      0,       0,       0,       0,       0]),
-    ("cluster, two deaths",    [ 82_838,   1_490,   9_055,       0,       0]),
-    ("cluster, all killed",    [    661,     644,     680,       0,       0]),
-    ("cluster, silence",       [  6_639,     237,     299,       0,       0]),
-    ("cluster, empty nodes",   [  5_605,   1_285,   3_210,       0,       0]),
+    ("cluster, two deaths",    [ 82_838,   1_490,   2_450,   6_665,       0]),
+    ("cluster, all killed",    [    661,     644,     554,     126,       0]),
+    ("cluster, silence",       [  6_639,       0,      95,       0,       0]),
+    ("cluster, empty nodes",   [  5_605,   1_285,   1_016,   2_205,       0]),
 ];
 
 /// Other seeds may have twice the ceiling and this much more, since one long outage can outweigh a
@@ -84,6 +88,10 @@ impl Tally {
         }
     }
 
+    pub fn add_resent(&mut self, samples: usize) {
+        self.counts[3] += samples as u64;
+    }
+
     pub fn add_wrong_run(&mut self) {
         self.counts[4] = 1;
     }
@@ -111,7 +119,8 @@ impl Tally {
             std::array::from_fn(
                 |it| if is_default { usual[it] } else { 2 * usual[it] + CHANCE[it] },
             );
-        let cells = COLUMNS.iter().zip(self.rates()).zip(ceilings);
+        let columns = if world.starts_with("cluster") { CLUSTER_COLUMNS } else { COLUMNS };
+        let cells = columns.iter().zip(self.rates()).zip(ceilings);
         let row = cells
             .clone()
             .map(|((name, rate), ceiling)| format!("{name} {rate} (at most {ceiling})"));

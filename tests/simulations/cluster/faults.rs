@@ -144,6 +144,7 @@ impl World {
     pub fn on_stopped(&mut self, place: usize) {
         self.bury(place);
         self.reset(place, 15);
+        self.places[place].folder.take_if(|_| self.plan.name_delay.is_some());
         if self.plan.joining > 0 {
             return self.disturbances.end(Cause::Absent(place), self.now);
         }

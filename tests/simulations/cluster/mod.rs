@@ -49,6 +49,12 @@ fn the_promoted_source_flows_whatever_fails() {
 }
 
 #[test]
+fn the_promoted_source_flows_through_the_pods_of_the_chart() {
+    CLUSTER
+        .assert_world("cluster, chart", SEEDS / 2, |seed| World::new(Plan::of_chart(seed)).run());
+}
+
+#[test]
 fn the_promoted_source_flows_past_refused_samples_slow_standbys_and_rulers() {
     let run = |seed| World::new(Plan::with_hindrances(seed)).run();
     CLUSTER.assert_world("cluster, hindrances", SEEDS, run);

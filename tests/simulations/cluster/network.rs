@@ -9,7 +9,7 @@ use highlander::wire::seal::Stamp;
 use crate::cluster::endpoint::Mood;
 use crate::cluster::group::Group;
 use crate::cluster::journal::CopyId;
-use crate::cluster::node::{NodeConn, place_of};
+use crate::cluster::node::{NodeConn, address, place_of};
 use crate::cluster::plan::Fault;
 use crate::cluster::requests::{Conn, Origin};
 use crate::cluster::sender::Point;
@@ -24,6 +24,19 @@ const RELAY_TIMEOUT: u64 = 3 * REMOTE_TIMEOUT + LEADER_WAIT_TIMEOUT.0;
 const CONNECT_TIMEOUT: u64 = 2_000;
 
 impl World {
+    /// Returns false for the address of a node that has been replaced.
+    pub fn is_current(&self, to: SocketAddr) -> bool {
+        let place = place_of(to);
+        to.ip() == address(place, self.places[place].renamed_at.len() as u8).ip()
+    }
+
+    pub fn look_up_peers(&mut self, place: usize) {
+        let pods =
+            self.places.iter().map(|it| it.renamed_at.partition_point(|at| *at <= self.now) as u8);
+        let peers = Vec::from_iter(pods.enumerate().map(|(place, pod)| address(place, pod)));
+        self.places[place].node.iter_mut().for_each(|it| it.member.set_peers(&peers));
+    }
+
     pub fn post(&mut self, from: usize, to: usize, stamp: Stamp, payload: Vec<u8>) {
         let copies = if self.plan.dice.chance(2) { 2 } else { 1 };
         for _ in 0..copies {
@@ -78,7 +91,7 @@ impl World {
         let it = &self.places[to];
         let timeout = if id.is_transfer { TRANSFER_BATCH_TIMEOUT } else { COPIES_DEADLINE };
         let failed = Happens::ToNode(at, ToNode::Copied(id, Err(())));
-        if !self.is_joined(at.0, to) || it.has_vanished {
+        if !self.is_joined(at.0, to) || it.has_vanished || !self.is_current(id.to) {
             self.after(timeout.0, failed);
         } else if it.node.as_ref().is_some_and(|node| !node.is_draining) {
             self.after(delay, Happens::ToNode((to, it.lives), ToNode::Copies(at, id, bytes)));
@@ -109,7 +122,7 @@ impl World {
     }
 
     pub fn relay(&mut self, at: At, (serial, id): (u64, u64), to: SocketAddr, link: NodeConn) {
-        let to = place_of(to);
+        let (is_current, to) = (self.is_current(to), place_of(to));
         let received = self.places[at.0]
             .node
             .as_ref()
@@ -119,7 +132,8 @@ impl World {
         let is_new = !self.links.contains(&link);
         let timeout = if is_new { CONNECT_TIMEOUT } else { RELAY_TIMEOUT };
         let it = &self.places[to];
-        let (is_there, has_vanished, generation) = (it.node.is_some(), it.has_vanished, it.lives);
+        let (is_there, has_vanished, generation) =
+            (it.node.is_some() && is_current, it.has_vanished || !is_current, it.lives);
         let delay = self.delay();
         if is_there && self.is_joined(at.0, to) {
             self.links.insert(link);

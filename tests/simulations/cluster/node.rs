@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use highlander::base::limits::{
-    GOSSIP_SLEEP_MAX, LOW_MARKS_ANNOUNCED_EVERY, SETTLE_MAX, SOURCES_MAX, STALL_THRESHOLD,
+    GOSSIP_SLEEP_MAX, LOW_MARKS_ANNOUNCED_EVERY, SETTLE_BY_NAME_MAX, SETTLE_MAX, SOURCES_MAX,
+    STALL_THRESHOLD,
 };
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::cluster::group_status::GroupLeader as Led;
@@ -78,12 +79,9 @@ pub type NodeConn = (usize, u64, u64);
 /// A relayed request: the node that relays it, that node's generation, and a number there.
 pub type Relayed = (usize, u64, u64);
 
-pub fn address(place: usize) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, place as u8 + 1], 6746))
-}
-
-pub fn listen(place: usize) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, place as u8 + 1], 9091))
+/// `pod` counts the replacements of the node at this place.
+pub fn address(place: usize, pod: u8) -> SocketAddr {
+    SocketAddr::from(([10, 0, pod, place as u8 + 1], 6746))
 }
 
 pub fn place_of(address: SocketAddr) -> usize {
@@ -138,7 +136,13 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn new(plan: &Plan, place: usize, generation: u64, born: u64, seed: u64) -> Node {
+    pub fn new(
+        plan: &Plan,
+        (place, pod): (usize, u8),
+        generation: u64,
+        born: u64,
+        seed: u64,
+    ) -> Node {
         let groups = Arc::new(GroupRegistry::new(plan.cores, SOURCES_MAX).without_leader());
         let settings = ThreadSettings {
             tick: Millis(TICK),
@@ -172,17 +176,24 @@ impl Node {
             _ => SETTLE_MAX,
         };
         let me = Identity {
-            address: address(place),
+            address: address(place, pod),
             generation: born.saturating_add_signed(plan.skews[place]),
         };
-        let setting = MemberSettings { me, listen: listen(place), leases, settle_max, seed };
-        let peers: Vec<SocketAddr> = (0..plan.nodes).map(address).collect();
+        let setting = MemberSettings {
+            me,
+            listen: SocketAddr::new(me.address.ip(), 9091),
+            leases,
+            settle_max,
+            seed,
+        };
+        let peers: Vec<SocketAddr> = (0..plan.nodes).map(|it| address(it, 0)).collect();
         Node {
             place,
             generation,
             mutation: plan.mutation,
             cores: plan.cores,
-            member: ClusterMember::new(setting, &peers, now),
+            member: ClusterMember::new(setting, &peers, now)
+                .with_first_settle_max(plan.name_delay.map_or(settle_max, |_| SETTLE_BY_NAME_MAX)),
             requests: Requests::default(),
             journal: Journal::new(plan),
             body_reader: BodyReader::new(SeriesHasher::new(plan.hash_seed), 1 << 20),
@@ -447,7 +458,7 @@ impl Node {
             }
             Mutation::ReleasePromises => {
                 for place in 0..8 {
-                    let other = Identity::with_address(address(place));
+                    let other = Identity::with_address(address(place, 0));
                     let round = highlander::cluster::lease::LeaseRequestId(u64::MAX);
                     let back = ClusterMessage::LeaseReturn(other, round, keys.clone());
                     self.sequence += 1;

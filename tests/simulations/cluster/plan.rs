@@ -73,6 +73,9 @@ pub struct Plan {
     /// The leader copies its records to the node that would lead next.
     pub has_copies: bool,
     pub has_hold_dir: bool,
+    /// Set if the nodes are pods: a replaced one has an empty directory and a new address, which its name gets after this
+    /// time, and only ready ones get connections.
+    pub name_delay: Option<u64>,
     /// `--hold-memory` of each node.
     pub memory: usize,
     pub cores: usize,
@@ -113,8 +116,12 @@ const NEIGHBOUR_EVERY: u64 = 5;
 
 impl Plan {
     pub fn of(seed: u64, mutation: Mutation) -> Plan {
+        Plan::with_nodes(&[2, 3, 3, 3, 5], seed, mutation)
+    }
+
+    fn with_nodes(counts: &[usize], seed: u64, mutation: Mutation) -> Plan {
         let mut dice = Dice::new(seed);
-        let nodes = dice.one_of(&[2, 3, 3, 3, 5]);
+        let nodes = dice.one_of(counts);
         let is_leased = nodes > 2 && dice.chance(70);
         let interval = dice.one_of(&[1000, 1000, 2000]);
         let mut plan = Plan {
@@ -123,6 +130,7 @@ impl Plan {
             leased: if is_leased { Leased::ByMajority } else { Leased::Not },
             has_copies: dice.chance(75),
             has_hold_dir: dice.chance(50),
+            name_delay: None,
             memory: if dice.chance(20) { dice.one_of(&[32_000, 64_000]) } else { usize::MAX },
             cores: dice.between(1, 2) as usize,
             nodes,
@@ -164,6 +172,44 @@ impl Plan {
             plan.add_sources(&mut dice, Group::Neighbour, 2);
         }
         plan.dice = dice;
+        plan
+    }
+
+    /// The faults of [`Plan::of`] with the chart's settings. Two runs in five have an outage instead, in which all
+    /// pods are replaced, or one is and the other's machine then dies with the promoted source.
+    pub fn of_chart(seed: u64) -> Plan {
+        let mut plan = Plan {
+            mode: ClusterMode::Relay,
+            has_copies: true,
+            has_hold_dir: true,
+            memory: usize::MAX,
+            cores: 2,
+            is_unbalanced: false,
+            judged_from: FIRST as i64,
+            ..Plan::with_nodes(&[2], seed, Mutation::None)
+        };
+        let dice = &mut plan.dice;
+        plan.name_delay = Some(dice.one_of(&[2_000, 5_000, 30_000]));
+        plan.sources.iter_mut().for_each(|it| it.sender.weight = 0);
+        if dice.chance(40) {
+            let (begin, place) = (FIRST + dice.between(5_000, 15_000), dice.between(0, 1) as usize);
+            let (first, second) =
+                (begin + dice.between(5_000, 30_000), begin + dice.between(65_000, 80_000));
+            plan.calm = second + 10_000;
+            plan.faults = match dice.chance(50) {
+                true => vec![(first, Fault::RollingRestart(place))],
+                false => vec![
+                    (first, Fault::Terminate(place)),
+                    (second, Fault::CrashPromoted),
+                    (second, Fault::Vanish(1 - place)),
+                    (plan.calm, Fault::Mend),
+                ],
+            };
+            plan.faults.extend([
+                (begin, Fault::Endpoint(Mood::Failing)),
+                (plan.calm, Fault::Endpoint(Mood::Well)),
+            ]);
+        }
         plan
     }
 

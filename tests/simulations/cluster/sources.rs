@@ -103,7 +103,9 @@ impl World {
             ClusterMode::Relay => {
                 let seems_well = |place: &Place| {
                     let stands = self.now < place.stopped_until;
-                    place.node.is_some() && !(stands && self.now > place.stopped_at + CHECKED)
+                    place.node.as_ref().is_some_and(|it| {
+                        self.plan.name_delay.is_none() || it.member.is_ready(it.now())
+                    }) && !(stands && self.now > place.stopped_at + CHECKED)
                 };
                 let all = self.places.iter().enumerate().filter(|(_, place)| seems_well(place));
                 let all: Vec<usize> = all.map(|(number, _)| number).collect();

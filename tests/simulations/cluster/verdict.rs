@@ -1,5 +1,7 @@
 //! Duties 2 to 4: the judge's findings of a group.
 
+use std::collections::BTreeSet;
+
 use crate::cluster::plan::Plan;
 use crate::cluster::record::{Record, Term};
 use crate::cluster::sender::{Point, REPLICAS_MAX};
@@ -7,7 +9,7 @@ use crate::cluster::world::is_traced;
 use crate::judge::{Case, Finding, Interval, Sample};
 use crate::rates::Tally;
 
-/// Counts the findings. A sample that is stored a second time counts as out of order.
+/// Counts the findings. The very same sample, stored again, counts as resent. Markers are not judged here.
 pub fn tally(plan: &Plan, record: &Record) -> Result<Tally, String> {
     let is_taken = |point: &Point| record.processes.values().any(|it| it.samples.contains(point));
     if let Some(point) = record.acknowledged.iter().find(|point| !is_taken(point)) {
@@ -16,7 +18,10 @@ pub fn tally(plan: &Plan, record: &Record) -> Result<Tally, String> {
     let mut tally = Tally::default();
     let interval = |_| Interval::even(plan.interval as i64, REPLICAS_MAX as i64);
     for (&series, arrivals) in &record.stored {
-        let stored = Vec::from_iter(arrivals.iter().map(|(point, _)| sample_of(*point)));
+        let mut seen = BTreeSet::new();
+        let (stored, resent): (Vec<_>, Vec<_>) =
+            arrivals.iter().map(|(point, _)| sample_of(*point)).partition(|it| seen.insert(*it));
+        tally.add_resent(resent.iter().filter(|it| it.time >= plan.judged_from).count());
         // The run has ended in the midst of the later rounds.
         let end = record.newest_stored(series);
         let until = end.min(Some(plan.calm as i64));

@@ -13,7 +13,7 @@ use crate::cluster::disturbances::{Cause, Disturbances, RECOVERY};
 use crate::cluster::endpoint::Mood;
 use crate::cluster::group::Group;
 use crate::cluster::journal::{CopyId, Folder};
-use crate::cluster::node::{Node, NodeConn, Out, Relayed, Who, listen, place_of};
+use crate::cluster::node::{Node, NodeConn, Out, Relayed, Who, place_of};
 use crate::cluster::plan::{Fault, Plan};
 use crate::cluster::record::Record;
 use crate::cluster::requests::{Conn, Origin};
@@ -69,6 +69,8 @@ pub struct Place {
     pub has_vanished: bool,
     /// The journal that the last process has left.
     pub folder: Option<Folder>,
+    /// The time from which the name has the address of each replacement.
+    pub renamed_at: Vec<u64>,
 }
 
 pub struct World {
@@ -127,6 +129,7 @@ pub fn is_traced() -> bool {
 impl World {
     pub fn new(plan: Plan) -> World {
         let place = || Place {
+            renamed_at: Vec::new(),
             node: None,
             lives: 0,
             stopped_until: 0,
@@ -287,9 +290,14 @@ impl World {
             self.reset(place, 2_000);
         }
         let it = &mut self.places[place];
+        if let Some(delay) = self.plan.name_delay.filter(|_| it.lives > 0 && it.folder.is_none()) {
+            it.renamed_at.push(self.now + delay);
+        }
+        self.plan.calm = self.plan.name_delay.map_or(0, |it| self.now + it).max(self.plan.calm);
         it.lives += 1;
         (it.has_vanished, it.stopped_until) = (false, 0);
-        let mut node = Node::new(&self.plan, place, it.lives, self.now, seed);
+        let mut node =
+            Node::new(&self.plan, (place, it.renamed_at.len() as u8), it.lives, self.now, seed);
         node.enter(self.now);
         if self.plan.has_hold_dir {
             node.recover(it.folder.take().unwrap_or_else(|| Folder::new(seed)));
@@ -308,6 +316,9 @@ impl World {
 
     fn on_node(&mut self, at: At, what: ToNode) {
         let (place, _) = at;
+        if self.plan.name_delay.is_some() && matches!(what, ToNode::Beat) {
+            self.look_up_peers(place);
+        }
         if !self.is_running(at) {
             return;
         }
@@ -419,6 +430,7 @@ impl World {
 
     fn carry_out(&mut self, at: At, out: Out) {
         match out {
+            Out::Datagram(to, ..) if !self.is_current(to) => {}
             Out::Datagram(to, stamp, payload) => self.post(at.0, place_of(to), stamp, payload),
             Out::Chosen(group, job, points) => self.on_chosen(at, group, job, points),
             Out::Job(group, job, waited) => self.job(at, group, job, waited),
@@ -468,7 +480,9 @@ impl World {
             .collect();
         let is_right = |(place, lead): &(usize, GroupLeader)| match lead {
             GroupLeader::ThisNode => leaders == [*place],
-            GroupLeader::OtherNode(at) => leaders.iter().all(|leader| *at == listen(*leader)),
+            GroupLeader::OtherNode(at) => {
+                leaders.iter().all(|leader| place_of(*at) == *leader && self.is_current(*at))
+            }
             GroupLeader::Nobody => false,
         };
         if leaders.len() != 1 || !named.iter().all(is_right) {
