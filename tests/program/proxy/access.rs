@@ -32,7 +32,11 @@ fn only_users_see_and_steer_and_what_they_steer_bears_their_name() {
     let proxy = with_admin_and(&endpoint, |cli| cli.admin_web_config = web);
     assert_eq!(proxy.connect().ask(&push_of("g", "", "s")).status, 204, "sources are not asked");
     let mut client = admin(&proxy);
-    for path in ["/metrics", "/status", "/", "/-/healthy", "/-/ready", "/nothing"] {
+    for word in ["healthy", "ready"] {
+        let probed = get(&mut admin(&proxy), &format!("/-/{word}"));
+        assert_eq!((probed.status, probed.body), (200, format!("{word}\n").into()));
+    }
+    for path in ["/metrics", "/status", "/", "/nothing"] {
         let mut unknown = admin(&proxy);
         let answer = get(&mut unknown, path);
         assert_eq!(answer.status, 401, "{path}");

@@ -1,0 +1,163 @@
+//! Many clusters and tenants behind one URL: labels name their groups, and none harms another.
+
+use highlander::cli::Cli;
+use highlander::runtime::metrics::Counter;
+
+use crate::proxy::cluster::{ask, node, ports};
+use crate::proxy::evidence::{Server, never_lost, play, rig_with, soon_lost};
+use crate::proxy::handover::{long_ago_ms, now_ms};
+use crate::proxy::storage::*;
+use crate::support::*;
+
+fn as_for_mimir(cli: &mut Cli) {
+    (cli.group_labels, cli.replica_labels) = (vec!["cluster".into()], vec!["__replica__".into()]);
+}
+
+/// A request that only its labels identify. Each series has a name, and its value of `cluster`.
+fn labelled(replica: &str, all: &[(&str, &str)], at: i64) -> Vec<u8> {
+    let one = |(name, cluster): &(&str, &str)| {
+        series(
+            &[
+                ("__name__", name),
+                ("__replica__", replica),
+                ("cluster", cluster),
+                ("instance", "i"),
+                ("job", "j"),
+            ],
+            at,
+        )
+    };
+    request("", 0, "", &Vec::from_iter(all.iter().flat_map(one)))
+}
+
+fn groups(proxy: &Proxy) -> Vec<String> {
+    proxy.running.admin_state.groups.all().keys().map(|it| it.labels().1).collect()
+}
+
+#[test]
+fn clusters_that_share_a_connection_and_their_names_are_each_stored_once_through_any_node() {
+    let (storage, ports, start) = (Storage::start(|_| Verdict::take()), ports(2), long_ago_ms());
+    let nodes = [0, 1].map(|place| {
+        Proxy::with("epoll", storage.endpoint.address, |cli| {
+            node(&ports, place)(cli);
+            as_for_mimir(cli);
+            never_lost(cli);
+        })
+    });
+    // The two clusters have opposite replicas promoted.
+    let senders = [("east", "0", 0), ("west", "1", 0), ("east", "1", 300), ("west", "0", 300)];
+    let mut clients = nodes.each_ref().map(Proxy::connect);
+    for round in 0..6 {
+        for (cluster, replica, phase) in senders {
+            let push = labelled(
+                replica,
+                &[(cluster, cluster), ("up", cluster)],
+                start + round * 10_000 + phase,
+            );
+            let answer = if round == 0 {
+                ask(&nodes[0], &push)
+            } else {
+                clients[round as usize % 2].ask(&push)
+            };
+            assert_eq!(answer.status, 204);
+        }
+    }
+    for (cluster, node) in ["east", "west"].iter().zip(&nodes) {
+        until("all rounds are stored", || storage.times(cluster).len() >= 6);
+        assert_eq!(storage.times(cluster), Vec::from_iter((0..6).map(|it| start + it * 10_000)));
+        assert_eq!(groups(node), ["east", "west"]);
+    }
+    assert!(nodes.iter().any(|it| it.count(Counter::Relayed) > 0));
+}
+
+#[test]
+fn an_exporters_label_and_metadata_leave_no_group_behind_and_the_label_stays() {
+    let storage = Storage::start(|got| {
+        match got.label_names.iter().all(|it| it.contains(&b"cluster".to_vec())) {
+            true => Verdict::take(),
+            false => Verdict::refuse(400, "no cluster"),
+        }
+    });
+    let rig = rig_with(&storage, |cli| {
+        as_for_mimir(cli);
+        soon_lost(cli);
+    });
+    let push = |all: &[(&str, &str)]| {
+        assert_eq!(ask(&rig.proxy, &labelled("0", all, now_ms())).status, 204)
+    };
+    push(&[("early", "search")]);
+    until("the first guess is forgotten", || {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        [("up", "east"), ("shards", "search")].iter().for_each(|it| push(&[*it]));
+        groups(&rig.proxy) == ["east"]
+    });
+    let before = storage.requests();
+    assert_eq!(ask(&rig.proxy, &request("", 0, "", b"\x1a\x04\x12\x02up")).status, 204);
+    assert!(storage.requests() > before && storage.times("early").len() == 1);
+    let status = rig.status();
+    assert!(!format!("{}{}", status["wrong"], status["losses"]).contains("search"), "{status}");
+    assert_eq!(groups(&rig.proxy), ["east"]);
+}
+
+#[test]
+fn group_labels_need_no_replica_labels() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, |cli| cli.group_labels = vec!["cluster,job".into()]);
+    for cluster in ["east", "west"] {
+        assert_eq!(ask(&rig.proxy, &labelled("0", &[("up", cluster)], now_ms())).status, 204);
+    }
+    assert_eq!(
+        (groups(&rig.proxy).join(" "), storage.times("up").len()),
+        ("east/j west/j".into(), 2)
+    );
+}
+
+#[test]
+fn a_tenant_that_has_used_up_the_groups_keeps_no_other_out() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, |cli| {
+        as_for_mimir(cli);
+        never_lost(cli);
+        cli.max_groups = Some("8".into());
+    });
+    let noisy = |number: usize| {
+        rig.proxy.connect().ask(&labelled("0", &[("up", &number.to_string())], now_ms())).status
+    };
+    assert_eq!((0..20).find(|it| noisy(*it) == 503), Some(8));
+    let other = request("a", 1, "X-Scope-OrgID: other\r\n", &scrape(&["up"], now_ms()));
+    assert_eq!([rig.proxy.connect().ask(&other).status, noisy(8), noisy(7)], [204, 503, 204]);
+}
+
+#[test]
+fn a_group_whose_series_explode_is_forwarded_and_named_and_a_new_pair_is_stored_once() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, |cli| {
+        never_lost(cli);
+        cli.hold_memory = Some("1MiB".into());
+    });
+    let noisy = |source, weight, ids: &[String]| {
+        let all = ids.iter().flat_map(|id| {
+            series(
+                &[("__name__", "hits"), ("id", id), ("instance", "web"), ("job", "shop")],
+                now_ms(),
+            )
+        });
+        assert_eq!(
+            ask(
+                &rig.proxy,
+                &request(source, weight, "X-Scope-OrgID: noisy\r\n", &Vec::from_iter(all))
+            )
+            .status,
+            204
+        );
+    };
+    [("a", 5), ("b", 1)].iter().for_each(|it| noisy(it.0, it.1, &names(1)));
+    names(20_000)[1..].chunks(500).for_each(|ids| noisy("a", 5, ids));
+    rig.await_wrong(&["'noisy'", "has no room for more", "'shop / web'"]);
+    let start = long_ago_ms();
+    play(&mut Server::pair(&rig, start), 0..5);
+    until("all is stored", || {
+        storage.times("work").len() >= 5 && storage.times("hits").len() >= 20_000
+    });
+    assert_eq!(storage.times("work"), Vec::from_iter((0..5).map(|it| start + it * 10_000)));
+}
