@@ -10,6 +10,7 @@ mod fault;
 #[path = "../../benches/bodies/fleet.rs"]
 mod fleet;
 mod framer;
+mod gateway;
 mod gossip;
 mod histogram;
 mod large;
@@ -60,6 +61,7 @@ enum Part {
     Pair(pair::Options),
     Outage(outage::Options),
     Scale(scale::Options),
+    Gateway(gateway::Options),
 }
 
 fn main() -> ExitCode {
@@ -76,6 +78,7 @@ fn main() -> ExitCode {
         Part::Queues(options) => queues::run(&options),
         Part::Pair(options) => pair::run(&options),
         Part::Outage(options) => outage::run(&options),
+        Part::Gateway(options) => gateway::run(&options),
         Part::Scale(options) => scale::run(&options),
     };
     match outcome {

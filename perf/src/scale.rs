@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,13 +48,14 @@ pub struct Options {
     out: Option<PathBuf>,
 }
 
-struct Cluster<'s> {
-    nodes: Vec<Proxy>,
+pub struct Cluster {
+    pub nodes: Vec<Proxy>,
     service: Service,
     /// The gossip address of each node that may run.
     peers: Vec<String>,
     binary: PathBuf,
-    storage: &'s Storage,
+    storage: SocketAddr,
+    flags: String,
     folder: Folder,
 }
 
@@ -70,7 +71,8 @@ pub fn run(options: &Options) -> Result<(), Fault> {
     let wals = [0, 1]
         .map(|number| Arc::new(Wal::of(&fleet, Replica { number, shards: 2, is_labelled: true })));
     let storage = Storage::start(&fleet, &series, f64::INFINITY)?;
-    let mut cluster = Cluster::new(binary, &storage)?;
+    let mut cluster =
+        Cluster::new(binary, storage.address, "--replica-labels prometheus_replica".into())?;
     cluster.scale_to(PHASES[0].0)?;
 
     let (start_ms, answers, mut senders) = (clock_ms()?, Answers::shared(), Vec::new());
@@ -109,8 +111,8 @@ pub fn run(options: &Options) -> Result<(), Fault> {
     rounds.is_whole().then_some(()).ok_or_else(|| Fault("rounds are missing or doubled".into()))
 }
 
-impl Cluster<'_> {
-    fn new(binary: PathBuf, storage: &Storage) -> Result<Cluster<'_>, Fault> {
+impl Cluster {
+    pub fn new(binary: PathBuf, storage: SocketAddr, flags: String) -> Result<Cluster, Fault> {
         let sockets = (0..PHASES[1].0).map(|_| UdpSocket::bind("127.0.0.1:0"));
         let sockets = sockets.collect::<Result<Vec<_>, _>>()?;
         let peers = sockets.iter().map(|it| Ok(it.local_addr()?.to_string()));
@@ -121,12 +123,13 @@ impl Cluster<'_> {
             peers,
             binary,
             storage,
+            flags,
             folder: Folder::create()?,
         })
     }
 
     /// Starts or stops the last nodes one by one, as a StatefulSet does.
-    fn scale_to(&mut self, count: usize) -> Result<(), Fault> {
+    pub fn scale_to(&mut self, count: usize) -> Result<(), Fault> {
         while self.nodes.len() != count {
             let leaving = if self.nodes.len() > count { self.nodes.pop() } else { None };
             if leaving.is_none() {
@@ -140,11 +143,8 @@ impl Cluster<'_> {
 
     fn start_node(&self, number: usize) -> Result<Proxy, Fault> {
         let (own, peers) = (&self.peers[number], self.peers[..=number].join(","));
-        let flags = format!(
-            "--replica-labels prometheus_replica -b {own} -c {peers} --hold-dir hold-{number}"
-        );
-        let mut node =
-            Proxy::start(self.binary.clone(), &flags, self.storage.address, &self.folder)?;
+        let flags = format!("{} -b {own} -c {peers} --hold-dir hold-{number}", self.flags);
+        let mut node = Proxy::start(self.binary.clone(), &flags, self.storage, &self.folder)?;
         wait_until_ready(&mut node.child, || {
             match Client::open(node.admin)?.answer_to_get("/-/ready")?.status {
                 200 => Ok(()),

@@ -55,7 +55,7 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct Series {
+pub struct Series {
     start_ms: i64,
     /// Zero: the series has no sample yet.
     newest_ms: Vec<i64>,
@@ -97,8 +97,7 @@ impl Storage {
     /// Forgets all samples. Each tenant has so many series from `start_ms` on.
     pub fn reset(&self, series: &[usize], start_ms: i64) {
         for tenant in (0..series.len()).map(Tenant) {
-            let newest_ms = vec![0; series[tenant.0]];
-            *self.shared.series(tenant) = Series { start_ms, newest_ms, ..Series::default() };
+            *self.shared.series(tenant) = Series::new(series[tenant.0], start_ms);
         }
     }
 
@@ -163,7 +162,11 @@ impl Shared {
 }
 
 impl Series {
-    fn add(&mut self, number: usize, time_ms: i64) {
+    pub fn new(count: usize, start_ms: i64) -> Series {
+        Series { start_ms, newest_ms: vec![0; count], ..Series::default() }
+    }
+
+    pub fn add(&mut self, number: usize, time_ms: i64) {
         let (Some(newest_ms), rounds) = (self.newest_ms.get_mut(number), &mut self.rounds) else {
             self.unreadable = Some(Fault("a series of another tenant has arrived".into()));
             return;
@@ -180,7 +183,7 @@ impl Series {
         *newest_ms = time_ms;
     }
 
-    fn rounds_until(&self, due_ms: i64) -> Rounds {
+    pub fn rounds_until(&self, due_ms: i64) -> Rounds {
         let overdue = self.newest_ms.iter().map(|it| whole_rounds(due_ms - self.start_ms.max(*it)));
         Rounds { overdue: overdue.sum(), ..self.rounds }
     }
