@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use crate::admin::document;
 use crate::admin::faults::FaultKind;
 use crate::admin::state::describe_group;
 use crate::base::time::Millis;
@@ -32,6 +33,10 @@ impl Severity {
     pub const ALL: [Severity; 4] =
         [Severity::Well, Severity::Note, Severity::Wrong, Severity::Missing];
 
+    pub fn named(name: &str) -> Option<Severity> {
+        Severity::ALL.into_iter().find(|it| it.name() == name)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Severity::Well => "well",
@@ -51,7 +56,7 @@ impl Badge {
 
     pub const STALLED: Badge = Badge(Severity::Missing, "samples do not reach an endpoint");
 
-    pub fn json(&self) -> Value {
+    pub fn json(&self) -> document::Mark {
         severity_json(self.0, self.1)
     }
 
@@ -156,6 +161,6 @@ pub fn verdict(
     }
 }
 
-pub fn severity_json(severity: Severity, text: &str) -> Value {
-    json!({ "severity": severity.name(), "text": text })
+pub fn severity_json(severity: Severity, text: &str) -> document::Mark {
+    document::Mark { severity: severity.name().into(), text: text.into() }
 }

@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 
+use crate::admin::document;
 use crate::admin::state::{describe_group, source_name};
 use crate::base::time::UnixMillis;
 use crate::election::group_state::GroupState;
@@ -90,15 +91,26 @@ pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
 
 /// Renders as JSON, for the status, the scrape targets that one replica lacks or misses and another
 /// has.
-pub fn findings_json(seat: &GroupState, ledger: &LedgerStatus) -> Value {
-    let target = |it: &&ProblemTarget| json!({ "name": it.name.as_deref().unwrap_or(UNNAMED_TARGET), "why": reason(it.lack), "since": it.since });
-    let one = |it: &Finding<'_>| json!({ "text": it.text, "targets": it.worst.iter().map(target).collect::<Value>() });
+pub fn findings_json(seat: &GroupState, ledger: &LedgerStatus) -> Vec<document::Finding> {
+    let target = |it: &&ProblemTarget| document::LackedTarget {
+        name: it.name.as_deref().unwrap_or(UNNAMED_TARGET).into(),
+        why: reason(it.lack).into(),
+        since: it.since,
+    };
+    let one = |it: &Finding<'_>| document::Finding {
+        text: it.text.clone(),
+        targets: it.worst.iter().map(target).collect(),
+    };
     findings(seat, ledger).iter().map(one).collect()
 }
 
 /// Renders the last hour's timeline. Each row is a string with one character per cell, oldest
 /// first. `docs/operation.md` explains the characters.
-pub fn last_hour_json(timeline: &Timeline, losses: &[&Loss], now: UnixMillis) -> Value {
+pub fn last_hour_json(
+    timeline: &Timeline,
+    losses: &[&Loss],
+    now: UnixMillis,
+) -> document::LastHour {
     let last = cell_of(now);
     let cells = last + 1 - CELLS as i64..=last;
     let letter = |activity| match activity {
@@ -111,17 +123,17 @@ pub fn last_hour_json(timeline: &Timeline, losses: &[&Loss], now: UnixMillis) ->
     rows.sort_by_key(|row| &row.source);
     let row = |row: &&Row| {
         let cells: String = cells.clone().map(|cell| letter(row.at(cell))).collect();
-        json!({ "name": row.source, "cells": cells })
+        document::Strip { name: row.source.to_string(), cells }
     };
     let missing = cells.clone().map(|cell| {
         let end = |it: &Loss| if it.noted.is_some() { cell_of(it.to) } else { last };
         let within = losses.iter().filter(|it| (cell_of(it.from)..=end(it)).contains(&cell));
         within.map(|it| if it.cause == LossCause::Silence { '?' } else { 'x' }).max().unwrap_or(' ')
     });
-    json!({
-        "until": (last + 1) * CELL.0 as i64,
-        "cell": CELL.0,
-        "sources": rows.iter().map(row).collect::<Value>(),
-        "missing": missing.collect::<String>(),
-    })
+    document::LastHour {
+        until: (last + 1) * CELL.0 as i64,
+        cell: CELL.0,
+        sources: rows.iter().map(row).collect(),
+        missing: missing.collect::<String>(),
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::admin::document;
 use crate::admin::state::describe_group;
 use crate::base::text::counted;
 use crate::base::time::UnixMillis;
@@ -48,25 +49,25 @@ pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
 }
 
 /// Renders one entry of the list of losses for the status.
-pub fn json(loss: &Loss, now: UnixMillis) -> Value {
+pub fn json(loss: &Loss, now: UnixMillis) -> document::Loss {
     let (tenant, group) = loss.group.clone().unzip();
     let message = match &loss.endpoint {
         Some(name) => format!("endpoint '{name}' {}", loss.message),
         None => loss.message.clone(),
     };
-    json!({
-        "tenant": tenant,
-        "group": group,
-        "cause": loss.cause.name(),
-        "endpoint": loss.endpoint,
-        "from": loss.from.0,
-        "to": loss.noted.map(|_| loss.to.0),
-        "present": loss.is_ongoing(now),
-        "samples": loss.samples,
-        "requests": loss.requests,
-        "words": message,
-        "examples": loss.examples,
-        "node": loss.node,
-        "acknowledged": loss.acknowledged.map(|at| at.0),
-    })
+    document::Loss {
+        tenant,
+        group,
+        cause: loss.cause.name().into(),
+        endpoint: loss.endpoint.clone(),
+        from: loss.from.0,
+        to: loss.noted.map(|_| loss.to.0),
+        present: loss.is_ongoing(now),
+        samples: loss.samples,
+        requests: loss.requests,
+        words: message,
+        examples: loss.examples.clone(),
+        node: loss.node.clone(),
+        acknowledged: loss.acknowledged.map(|at| at.0),
+    }
 }

@@ -4,11 +4,12 @@
 //! hangs. It forwards nothing. It starts before the node does: a long start must not fail a liveness probe.
 
 pub mod actions;
-mod badges;
+pub mod badges;
 mod command;
 mod completeness;
 mod culprits;
 mod discards;
+pub mod document;
 mod explain;
 pub mod faults;
 mod flow;
@@ -19,6 +20,7 @@ mod notes;
 mod overview;
 pub mod peers;
 pub mod reloads;
+pub mod report;
 pub mod reporter;
 pub mod state;
 pub mod status;

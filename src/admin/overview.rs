@@ -12,8 +12,9 @@ use crate::admin::badges::{self, Badge, Severity, severity_json};
 use crate::admin::completeness::UNNAMED_TARGET;
 use crate::admin::faults::{self, Fault, FaultKind};
 use crate::admin::peers::ITEMS_MAX;
+use crate::admin::report::{Note, Report, ReportedFault};
 use crate::admin::state::{AdminState, list};
-use crate::admin::{losses, notes, waiting};
+use crate::admin::{document, losses, notes, waiting};
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
@@ -37,14 +38,13 @@ pub struct Overview {
 
 impl Overview {
     /// Takes the snapshot. The rows also get badges for the faults in other nodes' `reports`.
-    pub fn of(state: &AdminState, reports: &[(SocketAddr, Value)]) -> Overview {
+    pub fn of(state: &AdminState, reports: &[(SocketAddr, Report)]) -> Overview {
         let (faults, losses, now) =
             (state.faults(), state.ledgers.context.losses.all(), state.clock.unix_now());
         let mut badges_of: BTreeMap<GroupLabels, Vec<Badge>> = BTreeMap::new();
         let badge_of = |loss: &Loss| Badge::of_loss(loss).filter(|_| loss.is_ongoing(now));
         let own = faults.iter().filter_map(|it| it.group.clone().zip(Badge::of_fault(it.kind)));
-        let reported =
-            reports.iter().flat_map(|(_, it)| list(&it["faults"])).filter_map(reported_badge);
+        let reported = reports.iter().flat_map(|(_, it)| &it.faults).filter_map(reported_badge);
         for (group, badge) in own.chain(reported) {
             badges_of.entry(group).or_default().push(badge);
         }
@@ -70,7 +70,7 @@ impl Overview {
     }
 
     /// Returns this node's contribution to the summary at the top of the status page.
-    pub fn report(&self, state: &AdminState) -> Value {
+    pub fn report(&self, state: &AdminState) -> Report {
         let (mut counts, mut filled, mut targets) = (GroupCounts::default(), (0, 0), Vec::new());
         for (group, _) in self.rows.iter().filter(|(group, _)| group.parent_group.is_none()) {
             let (ledger, (tenant, group)) = (state.ledgers.status(group), group.name.labels());
@@ -80,7 +80,13 @@ impl Overview {
             filled = (filled.0 + ledger.filled.count, filled.1 + ledger.filled.targets);
             targets.extend(ledger.filled.most.iter().map(|it| {
                 let name = it.name.as_deref().unwrap_or(UNNAMED_TARGET);
-                json!({ "tenant": tenant, "group": group, "name": name, "scrapes": it.scrapes, "last": it.last })
+                document::FilledTarget {
+                    tenant: tenant.clone(),
+                    group: group.clone(),
+                    name: name.into(),
+                    scrapes: it.scrapes,
+                    last: it.last,
+                }
             }));
         }
         let mut faults = faults::shown(&self.faults);
@@ -89,24 +95,33 @@ impl Overview {
             faults.truncate(ITEMS_MAX);
             faults[ITEMS_MAX - 1] = Fault { kind: faults[ITEMS_MAX - 1].kind, text, group: None };
         }
-        let fault =
-            |it: &Fault| json!({ "kind": it.kind.name(), "group": it.group, "text": it.text });
+        let fault = |it: &Fault| ReportedFault {
+            kind: it.kind.name().into(),
+            group: it.group.clone(),
+            text: it.text.clone(),
+        };
         let upstreams = state.upstreams.load();
-        json!({
-            "verdict": severity_json(self.verdict.0, &self.verdict.1),
-            "faults": faults.iter().map(fault).collect::<Value>(),
-            "notes": notes::all(state).iter().map(|it| json!({ "text": it })).collect::<Value>(),
-            "received": counts.received,
-            "stored": counts.stored,
-            "covered": counts.covered,
-            "filled_scrapes": filled.0,
-            "filled_targets": filled.1,
-            "targets": most_gap_filled_targets(targets),
-            "waiting": upstreams.endpoints.iter().any(|it| !waiting::waiting_for_endpoint(state, it).is_empty()),
-            "silent": self.losses.iter().any(|it| it.noted.is_none() && self.leads_group(it.group.as_ref())),
-            "trial": upstreams.endpoints.iter().any(|it| it.is_trial),
-            "ending": state.is_ending(),
-        })
+        Report {
+            verdict: severity_json(self.verdict.0, &self.verdict.1),
+            faults: faults.iter().map(fault).collect(),
+            notes: notes::all(state).into_iter().map(|text| Note { text }).collect(),
+            received: counts.received,
+            stored: counts.stored,
+            covered: counts.covered,
+            filled_scrapes: filled.0,
+            filled_targets: filled.1 as u64,
+            targets: most_gap_filled_targets(targets),
+            waiting: upstreams
+                .endpoints
+                .iter()
+                .any(|it| !waiting::waiting_for_endpoint(state, it).is_empty()),
+            silent: self
+                .losses
+                .iter()
+                .any(|it| it.noted.is_none() && self.leads_group(it.group.as_ref())),
+            trial: upstreams.endpoints.iter().any(|it| it.is_trial),
+            ending: state.is_ending(),
+        }
     }
 
     /// Returns whether this node leads the group. Only the leader sees a silence end, and after a
@@ -118,15 +133,16 @@ impl Overview {
 }
 
 /// Keeps the targets with the most filled scrapes, in that order.
-pub fn most_gap_filled_targets(mut targets: Vec<Value>) -> Vec<Value> {
-    targets.sort_by_key(|it| Reverse(it["scrapes"].as_u64()));
+pub fn most_gap_filled_targets(
+    mut targets: Vec<document::FilledTarget>,
+) -> Vec<document::FilledTarget> {
+    targets.sort_by_key(|it| Reverse(it.scrapes));
     targets.truncate(FILLED_NAMED_MAX);
     targets
 }
 
 /// Returns the group and the badge for a fault in another node's report.
-fn reported_badge(fault: &Value) -> Option<(GroupLabels, Badge)> {
-    let kind = FaultKind::ALL.iter().find(|it| fault["kind"] == it.name())?;
-    let name = |at: usize| fault["group"][at].as_str().map(str::to_owned);
-    Some(((name(0)?, name(1)?), Badge::of_fault(*kind)?))
+fn reported_badge(fault: &ReportedFault) -> Option<(GroupLabels, Badge)> {
+    let kind = FaultKind::ALL.iter().find(|it| fault.kind == it.name())?;
+    Some((fault.group.clone()?, Badge::of_fault(*kind)?))
 }

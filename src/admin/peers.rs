@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
+use crate::admin::report::Report;
 use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::time::{Millis, UnixMillis};
 use crate::runtime::log::local_time;
@@ -47,8 +48,8 @@ struct Member {
 }
 
 /// Cuts a report into the pieces that [`Peers::on_report_piece`] takes.
-pub fn split_report(mut report: Value) -> Vec<Value> {
-    let mut pieces = Vec::new();
+pub fn split_report(report: &Report) -> Vec<Value> {
+    let (mut report, mut pieces) = (json!(report), Vec::new());
     for list in REPORT_LIST_KEYS {
         let Value::Array(items) = report[list].take() else { continue };
         report[list] = items.len().min(ITEMS_MAX).into();
@@ -57,6 +58,18 @@ pub fn split_report(mut report: Value) -> Vec<Value> {
     }
     pieces.push(json!({ "head": report }));
     pieces
+}
+
+impl Member {
+    /// Puts the pieces together.
+    fn report(&self) -> Option<Report> {
+        let mut report = Some(self.head.clone()).filter(Value::is_object)?;
+        for (list, items) in REPORT_LIST_KEYS.into_iter().zip(&self.items) {
+            let length = report[list].as_u64().unwrap_or_default();
+            report[list] = items.range(..length).map(|(_, item)| item.clone()).collect();
+        }
+        serde_json::from_value(report).ok()
+    }
 }
 
 impl Peers {
@@ -71,8 +84,8 @@ impl Peers {
         // replacement first.
         let are_enough = living.len() + 1 >= self.configured.max(2);
         for (address, member) in self.members.iter().filter(|(it, _)| !living.contains(it)) {
-            let is_replaced =
-                member.head["ending"] == true || self.last_peer_joined_at > member.last_report_at;
+            let is_replaced = member.report().is_some_and(|it| it.ending)
+                || self.last_peer_joined_at > member.last_report_at;
             if self.gone.len() < DEPARTED_PEERS_MAX && !(are_enough && is_replaced) {
                 self.gone.push((*address, now, unix_now));
             }
@@ -107,18 +120,10 @@ impl Peers {
     }
 
     /// Returns the report of each living node that sends any.
-    pub fn reports(&self, now: Millis) -> Vec<(SocketAddr, Value)> {
-        let whole = |(address, member): (&SocketAddr, &Member)| {
-            let mut report = member.head.clone();
-            for (list, items) in REPORT_LIST_KEYS.into_iter().zip(&member.items) {
-                let length = report[list].as_u64().unwrap_or_default();
-                report[list] = items.range(..length).map(|(_, item)| item.clone()).collect();
-            }
-            (*address, report)
-        };
-        let is_fresh =
-            |it: &Member| it.head.is_object() && now.since(it.last_report_at) < REPORT_TIMEOUT;
-        self.members.iter().filter(|(_, member)| is_fresh(member)).map(whole).collect()
+    pub fn reports(&self, now: Millis) -> Vec<(SocketAddr, Report)> {
+        let fresh =
+            self.members.iter().filter(|(_, it)| now.since(it.last_report_at) < REPORT_TIMEOUT);
+        fresh.filter_map(|(address, it)| Some((*address, it.report()?))).collect()
     }
 
     /// Returns the live nodes that send no reports, whose groups the verdict therefore can't cover.
@@ -185,9 +190,11 @@ mod tests {
     fn a_report_arrives_whole_shrinks_and_expires() {
         let mut peers = Peers::new(2);
         peers.on_members(&[node(1)], Millis(0), UnixMillis(0));
-        for faults in [json!(["a", "b"]), json!(["c"])] {
-            let report = json!({ "stored": 5, "faults": faults, "notes": ["n"], "targets": [] });
-            split_report(report.clone())
+        for faults in [json!([{ "text": "a" }, { "kind": "new" }]), json!([{ "text": "c" }])] {
+            let report = json!({ "stored": 5, "faults": faults, "notes": [{}], "new": 1 });
+            let report: Report =
+                serde_json::from_value(report).expect("another release is understood");
+            split_report(&report)
                 .into_iter()
                 .for_each(|it| peers.on_report_piece(node(1), it, Millis(0)));
             assert_eq!(peers.reports(Millis(1)), [(node(1), report)]);

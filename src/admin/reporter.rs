@@ -155,7 +155,7 @@ impl Reporter {
         };
         let sent = losses.iter().filter(has_changed).take(ITEMS_MAX).chain(repeated);
         let pieces = sent.map(|loss| json!({ "loss": loss.to_json() }));
-        for piece in pieces.chain(split_report(overview.report(&self.state))) {
+        for piece in pieces.chain(split_report(&overview.report(&self.state))) {
             // If the queue is full, the piece is left for the next report.
             encode_to_fit(piece)
                 .into_iter()

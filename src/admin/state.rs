@@ -124,8 +124,8 @@ pub fn lossy_text(name: &[u8]) -> Cow<'_, str> {
 
 /// Serializes JSON with all characters escaped that could control a terminal. The values are
 /// unchanged.
-pub fn json_text(document: &Value) -> String {
-    let text = format!("{document:#}\n");
+pub fn json_text(document: &impl serde::Serialize) -> String {
+    let text = serde_json::to_string_pretty(document).expect("all keys are strings") + "\n";
     // serde_json has escaped the lower control characters, and its own newlines must stay.
     let is_raw = |sign: char| sign > '~' && is_hidden(sign);
     if text.bytes().all(|byte| byte <= b'~') || !text.contains(is_raw) {

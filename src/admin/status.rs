@@ -1,6 +1,4 @@
 //! The JSON of `/status`, for the status page and for people with `jq`.
-//!
-//! Durations are in milliseconds, and timestamps in milliseconds since 1970.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +11,7 @@ use crate::admin::state::{
     AdminState, core_tick_age, json_text, lossy_text, source_name, without_default_group,
 };
 use crate::admin::summary::Summary;
-use crate::admin::{completeness, faults, losses, waiting};
+use crate::admin::{completeness, document, faults, losses, waiting};
 use crate::base::time::Millis;
 use crate::cluster::node::NodeAddresses;
 use crate::election::group_state::{GroupState, OperatorRequest};
@@ -41,48 +39,49 @@ pub fn document(state: &AdminState) -> String {
     let (mut verdict, mut wrong) = (summary.verdict(), summary.faults(faults::texts(faults)));
     let mut notes = summary.notes();
     if rows.iter().all(|(group, _)| group.name == GroupName::default()) {
-        verdict["text"] =
-            without_default_group(verdict["text"].as_str().unwrap_or_default()).into();
-        wrong.iter_mut().chain(&mut notes).for_each(|text| *text = without_default_group(text));
+        wrong
+            .iter_mut()
+            .chain(&mut notes)
+            .chain(verdict.as_mut().map(|it| &mut it.text))
+            .for_each(|text| *text = without_default_group(text));
     }
     let cores = state.cores.iter().map(|core| {
-        json!({
-            "core": core.index,
+        document::Core {
+            core: core.index,
             // Relaxed: the count guards no other data.
-            "connections": core.load.connections.load(Ordering::Relaxed),
-            "beat_age": core_tick_age(core, state.clock.now()).0,
-        })
+            connections: core.load.connections.load(Ordering::Relaxed),
+            beat_age: core_tick_age(core, state.clock.now()).0,
+        }
     });
     let cluster = state.cluster.as_ref().map(|cluster| {
         let others: Vec<String> = cluster.other_nodes().iter().map(ToString::to_string).collect();
-        let pages = cluster.addresses().iter().map(|it| it.admin.to_string()).collect::<Value>();
-        let unreported: Value = peers.unreported(state.clock.now()).map(|it| it.to_string()).collect();
-        json!({ "settled": cluster.is_settled(), "others": others, "pages": pages, "unreported": unreported })
+        let pages = cluster.addresses().iter().map(|it| it.admin.to_string()).collect();
+        let unreported = peers.unreported(state.clock.now()).map(|it| it.to_string()).collect();
+        document::Cluster { settled: cluster.is_settled(), others, pages, unreported }
     });
     let (last, context) = (state.reloads.load(), &state.ledgers.context);
-    let mut document = json!({
-        "version": env!("CARGO_PKG_VERSION"),
-        "now": now.0,
-        "up": state.clock.now().0,
-        "ready": state.unready_reasons().is_empty(),
-        "verdict": verdict,
-        "wrong": wrong,
-        "notes": notes,
-        "missing": summary.missing(losses, now),
-        "samples": summary.samples(),
-        "filled": summary.filled(),
-        "trial": summary.is_trial(),
-        "handovers": context.history.all().iter().rev().map(handover_json).collect::<Vec<_>>(),
-        "endpoints": endpoints_json(state),
-        "hold": { "bytes": context.memory.taken(), "limit": context.memory.budget() },
-        "cluster": cluster,
-        "config": { "taken_at": last.last_applied_at.0, "faults": last.faults },
-        "cores": cores.collect::<Vec<_>>(),
-    });
-    // Assign the large lists afterwards, because `json!` would copy them.
-    document["groups"] = rows.iter().map(group).collect();
-    document["losses"] = losses.iter().map(|it| losses::json(it, now)).collect();
-    json_text(&document)
+    let status = document::Status {
+        version: env!("CARGO_PKG_VERSION").into(),
+        now: now.0,
+        up: state.clock.now().0,
+        ready: state.unready_reasons().is_empty(),
+        verdict,
+        wrong,
+        notes,
+        missing: summary.missing(losses, now),
+        samples: summary.samples(),
+        filled: summary.filled(),
+        trial: summary.is_trial(),
+        handovers: context.history.all().iter().rev().map(handover_json).collect::<Vec<_>>(),
+        endpoints: endpoints_json(state),
+        hold: document::Hold { bytes: context.memory.taken(), limit: context.memory.budget() },
+        cluster,
+        config: document::Config { taken_at: last.last_applied_at.0, faults: last.faults.clone() },
+        cores: cores.collect::<Vec<_>>(),
+        groups: rows.iter().map(group).collect(),
+        losses: losses.iter().map(|it| losses::json(it, now)).collect(),
+    };
+    json_text(&status)
 }
 
 fn group_json(
@@ -90,7 +89,7 @@ fn group_json(
     group: &Arc<GroupState>,
     badges: &[Badge],
     losses: &[&Loss],
-) -> Value {
+) -> document::Group {
     // Read the operator's request before the view. If the request is already gone, the view then
     // shows its result.
     let request = group.operator_request();
@@ -122,35 +121,34 @@ fn group_json(
     });
     let last_hour =
         || completeness::last_hour_json(&ledger.timeline, losses, state.clock.unix_now());
-    let mut json = json!({
-        "tenant": lossy_text(&group.name.tenant),
-        "group": lossy_text(&group.name.group),
-        "lead": lead,
-        "relayed_to": relayed_to,
-        "epoch": view.epoch.0,
-        "stage": stage,
-        "promoted": promoted.map(|promoted| source_name(&promoted)),
-        "promoted_delay": ledger.promoted_delay(group, now).0,
-        "pinned": view.promoted.is_some() && view.pin == PinState::Pinned,
-        "wish": request.map(|request| request_json(group, &request)),
-        "low_mark": group.marks.low_mark.known().map(|low| low.0),
-        "series": group.parent_group.is_none().then_some(ledger.series),
-        "leader_page": page,
-        "marks": badges.iter().map(Badge::json).collect::<Value>(),
-        "findings": completeness::findings_json(group, &ledger),
-        "last_hour": group.parent_group.is_none().then(last_hour),
-    });
-    json["sources"] = sources.collect();
-    json
+    document::Group {
+        tenant: lossy_text(&group.name.tenant).into(),
+        group: lossy_text(&group.name.group).into(),
+        lead: lead.into(),
+        relayed_to,
+        epoch: view.epoch.0,
+        stage: stage.into(),
+        promoted: promoted.map(|promoted| source_name(&promoted)),
+        promoted_delay: ledger.promoted_delay(group, now).0,
+        pinned: view.promoted.is_some() && view.pin == PinState::Pinned,
+        wish: request.map(|request| request_json(group, &request)),
+        low_mark: group.marks.low_mark.known().map(|low| low.0),
+        series: group.parent_group.is_none().then_some(ledger.series),
+        leader_page: page,
+        marks: badges.iter().map(Badge::json).collect(),
+        findings: completeness::findings_json(group, &ledger),
+        last_hour: group.parent_group.is_none().then(last_hour),
+        sources: sources.collect(),
+    }
 }
 
 /// Renders an operator's pending request to promote or pin a source.
-fn request_json(group: &GroupState, request: &OperatorRequest) -> Value {
-    json!({
-        "source": group.source_name(request.wanted.source).map(|source| source_name(&source)),
-        "pin": request.wanted.pin == PinState::Pinned,
-        "since": request.since.0,
-    })
+fn request_json(group: &GroupState, request: &OperatorRequest) -> document::Wish {
+    document::Wish {
+        source: group.source_name(request.wanted.source).map(|source| source_name(&source)),
+        pin: request.wanted.pin == PinState::Pinned,
+        since: request.since.0,
+    }
 }
 
 fn source_json(
@@ -159,67 +157,67 @@ fn source_json(
     why_not_promoted: Option<String>,
     ledger: &LedgerStatus,
     now: Millis,
-) -> Value {
+) -> document::Source {
     let (presence, heard) = (source.presence(), source.heard());
     let survey = ledger.survey.get(&source.id);
     let was_heard = presence.last_heard != Millis(0);
-    json!({
-        "name": source_name(&source.name),
-        "weight": heard.weight.0,
-        "address": heard.address.to_string(),
-        "promoted": view.is_promoted(source.id),
-        "connected": presence.connected,
-        "in_flight": presence.in_flight,
-        "refused": presence.refused,
-        "throttled": source.is_throttled(),
-        "silence": was_heard.then(|| presence.silence(now).0),
-        "lost_after": source.lost_after().map(|after| after.0),
-        "patience_elsewhere": source.failover_timeout().0,
-        "requests": source.requests(),
-        "why_not": why_not_promoted,
-        "newest": source.newest_sample().map(|newest| newest.0),
-        "clock_offset": source.clock_offset_ms(),
-        "lost": !was_heard || source.is_lost(now),
-        "samples": ledger.counts.get(&source.id).map(samples_json),
-        "series": survey.map(|it| it.series.all),
-        "own_series": survey.map(|it| it.series.own),
-        "targets": survey.map(|it| it.targets.reached),
-    })
+    document::Source {
+        name: source_name(&source.name),
+        weight: heard.weight.0,
+        address: heard.address.to_string(),
+        promoted: view.is_promoted(source.id),
+        connected: presence.connected,
+        in_flight: presence.in_flight,
+        refused: presence.refused,
+        throttled: source.is_throttled(),
+        silence: was_heard.then(|| presence.silence(now).0),
+        lost_after: source.lost_after().map(|after| after.0),
+        patience_elsewhere: source.failover_timeout().0,
+        requests: source.requests(),
+        why_not: why_not_promoted,
+        newest: source.newest_sample().map(|newest| newest.0),
+        clock_offset: source.clock_offset_ms(),
+        lost: !was_heard || source.is_lost(now),
+        samples: ledger.counts.get(&source.id).map(samples_json),
+        series: survey.map(|it| it.series.all),
+        own_series: survey.map(|it| it.series.own),
+        targets: survey.map(|it| it.targets.reached),
+    }
 }
 
 /// Renders how many of a source's samples were stored, covered, filled in or missed.
-fn samples_json(counts: &SampleCounts) -> Value {
-    let missed = counts.missed().map(|(cause, count)| (cause.to_owned(), Value::from(count)));
-    json!({
-        "stored": counts.stored,
-        "covered": counts.covered,
-        "filled": counts.filled,
-        "missed": serde_json::Map::from_iter(missed),
-    })
+fn samples_json(counts: &SampleCounts) -> document::SourceSamples {
+    let missed = counts.missed().map(|(cause, count)| (cause.to_owned(), count));
+    document::SourceSamples {
+        stored: counts.stored,
+        covered: counts.covered,
+        filled: counts.filled,
+        missed: missed.into_iter().collect(),
+    }
 }
 
-fn handover_json(record: &HandoverRecord) -> Value {
+fn handover_json(record: &HandoverRecord) -> document::Handover {
     let cost = record.cost;
-    json!({
-        "tenant": lossy_text(&record.group.tenant),
-        "group": lossy_text(&record.group.group),
-        "from": record.from,
-        "to": record.to,
-        "reason": record.cause.to_string(),
-        "at": record.at.0,
-        "bridged": cost.bridged.0,
-        "bodies": cost.bodies,
-        "replayed": cost.replayed,
-        "skipped": cost.skipped,
-        "lost": cost.lost,
-        "unreadable": cost.unreadable,
-        "duration": cost.duration.0,
-        "peak_bytes": cost.peak_bytes,
-        "common_series": cost.has_common_series,
-    })
+    document::Handover {
+        tenant: lossy_text(&record.group.tenant).into(),
+        group: lossy_text(&record.group.group).into(),
+        from: record.from.clone(),
+        to: record.to.clone(),
+        reason: record.cause.to_string(),
+        at: record.at.0,
+        bridged: cost.bridged.0,
+        bodies: cost.bodies,
+        replayed: cost.replayed,
+        skipped: cost.skipped,
+        lost: cost.lost,
+        unreadable: cost.unreadable,
+        duration: cost.duration.0,
+        peak_bytes: cost.peak_bytes,
+        common_series: cost.has_common_series,
+    }
 }
 
-fn endpoints_json(state: &AdminState) -> Vec<Value> {
+fn endpoints_json(state: &AdminState) -> Vec<document::Endpoint> {
     let upstreams = state.upstreams.load();
     let each = upstreams.endpoints.iter().map(|endpoint| {
         let queue = upstreams.queues.iter().find(|it| it.endpoint == endpoint.name);
@@ -227,20 +225,20 @@ fn endpoints_json(state: &AdminState) -> Vec<Value> {
             if endpoint.is_trial { Arc::default() } else { Arc::clone(&endpoint.addresses.now()) };
         let said = |class: &AnswerClass| {
             let count = state.endpoint_answers(endpoint, *class);
-            (count > 0).then(|| (class.name().to_owned(), Value::from(count)))
+            (count > 0).then(|| (class.name().to_owned(), count))
         };
         let waiting = waiting::waiting_for_endpoint(state, endpoint);
-        json!({
-            "name": endpoint.name,
-            "addresses": known.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            "queue": queue.map(|it| {
+        document::Endpoint {
+            name: endpoint.name.clone(),
+            addresses: known.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            queue: queue.map(|it| {
                 let depth = it.queue.depth();
-                json!({ "bytes": depth.bytes(), "requests": depth.records() })
+                document::Queue { bytes: depth.bytes(), requests: depth.records() }
             }),
-            "waiting": waiting.iter().map(|it| waiting::json(state, it)).collect::<Vec<_>>(),
-            "removed": queue.is_some_and(|it| it.is_removed),
-            "said": AnswerClass::ALL.iter().filter_map(said).collect::<serde_json::Map<_, _>>(),
-        })
+            waiting: waiting.iter().map(|it| waiting::json(state, it)).collect::<Vec<_>>(),
+            removed: queue.is_some_and(|it| it.is_removed),
+            said: AnswerClass::ALL.iter().filter_map(said).collect(),
+        }
     });
     each.collect()
 }

@@ -8,7 +8,9 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 
 use crate::admin::badges::{Severity, severity_json};
+use crate::admin::document;
 use crate::admin::overview::most_gap_filled_targets;
+use crate::admin::report::Report;
 use crate::admin::state::list;
 use crate::base::text::{counted, grouped, plain};
 use crate::base::time::{Millis, UnixMillis};
@@ -24,45 +26,39 @@ const SCOPE: &str = "Not covered: what no replica has sent here, and what the st
 /// Combines the reports of all nodes into the headlines at the top of the status page.
 pub struct Summary<'s> {
     /// This node's [report](super::overview::Overview::report).
-    pub own: &'s Value,
+    pub own: &'s Report,
     /// The other nodes' reports, each with the node's gossip address.
-    pub others: &'s [(SocketAddr, Value)],
+    pub others: &'s [(SocketAddr, Report)],
 }
 
 impl Summary<'_> {
-    fn reports(&self) -> impl DoubleEndedIterator<Item = &Value> {
+    fn reports(&self) -> impl DoubleEndedIterator<Item = &Report> {
         std::iter::once(self.own).chain(self.others.iter().map(|(_, report)| report))
     }
 
-    fn sum(&self, key: &str) -> u64 {
-        self.reports().filter_map(|it| it[key].as_u64()).fold(0, u64::saturating_add)
-    }
-
-    fn is_true_on_any_node(&self, key: &str) -> bool {
-        self.reports().any(|it| it[key] == true)
+    fn sum(&self, of: fn(&Report) -> u64) -> u64 {
+        self.reports().map(of).fold(0, u64::saturating_add)
     }
 
     /// Returns whether any node is in trial mode (`--remote none`), and so discards its samples.
     pub fn is_trial(&self) -> bool {
-        self.is_true_on_any_node("trial")
+        self.reports().any(|it| it.trial)
     }
 
     /// Returns the worst verdict of any node; of equal ones, this node's.
-    pub fn verdict(&self) -> Value {
-        let read = |report: &Value| {
-            let severity =
-                Severity::ALL.into_iter().find(|it| report["verdict"]["severity"] == it.name())?;
-            Some((severity, report["verdict"]["text"].as_str()?.to_owned()))
-        };
-        let worst = self.reports().rev().filter_map(read).max_by_key(|(severity, _)| *severity);
-        worst.map_or(Value::Null, |(severity, text)| severity_json(severity, &text))
+    pub fn verdict(&self) -> Option<document::Mark> {
+        self.reports()
+            .rev()
+            .map(|it| &it.verdict)
+            .max_by_key(|it| Severity::named(&it.severity))
+            .cloned()
     }
 
     /// Adds the other nodes' faults to this one's.
     pub fn faults(&self, mut own: Vec<String>) -> Vec<String> {
         let own_count = own.len();
         for (node, report) in self.others {
-            for text in list(&report["faults"]).iter().filter_map(|it| it["text"].as_str()) {
+            for text in report.faults.iter().map(|it| &it.text) {
                 if own[..own_count].iter().all(|it| it != text) {
                     own.push(format!("on node {node}: {}", plain(text)));
                 }
@@ -73,14 +69,13 @@ impl Summary<'_> {
 
     /// Returns the notes of all nodes.
     pub fn notes(&self) -> Vec<String> {
-        let all =
-            self.reports().flat_map(|it| list(&it["notes"])).filter_map(|it| it["text"].as_str());
+        let all = self.reports().flat_map(|it| &it.notes).map(|it| &it.text);
         let mut seen = BTreeSet::new();
         all.filter(|it| seen.insert(*it)).map(|it| plain(it).into_owned()).collect()
     }
 
     /// Returns the headline: whether any samples are missing, and how many.
-    pub fn missing(&self, losses: &[Loss], now: UnixMillis) -> Value {
+    pub fn missing(&self, losses: &[Loss], now: UnixMillis) -> document::Missing {
         let is_recent = |it: &&Loss| now < it.noted.unwrap_or(it.to).after(LOSS_SUMMARY_WINDOW);
         let open = losses.iter().filter(is_recent).filter(|it| it.acknowledged.is_none());
         let (silences, lost): (Vec<&Loss>, Vec<&Loss>) =
@@ -101,10 +96,10 @@ impl Summary<'_> {
                     format!("{} missing{end}", describe_loss_amount(&lost, samples, requests)),
                 )
             }
-            None if self.is_true_on_any_node("silent") => {
+            None if self.reports().any(|it| it.silent) => {
                 (Severity::Missing, "Samples may be missing: no source of a group pushes".into())
             }
-            None if self.is_true_on_any_node("waiting") => {
+            None if self.reports().any(|it| it.waiting) => {
                 (Severity::Wrong, "No loss is known, but samples wait for an endpoint".into())
             }
             None if !silences.is_empty() => {
@@ -118,17 +113,21 @@ impl Summary<'_> {
             }
             None => (Severity::Well, "No loss is known".into()),
         };
-        json!({
-            "severity": severity.name(), "text": text, "samples": samples, "requests": requests,
-            "present": severity == Severity::Missing, "scope": SCOPE,
-        })
+        document::Missing {
+            severity: severity.name().into(),
+            text,
+            samples,
+            requests,
+            present: severity == Severity::Missing,
+            scope: SCOPE.into(),
+        }
     }
 
     /// Returns the cluster's counts of received and stored samples, and the share that
     /// deduplication has saved.
-    pub fn samples(&self) -> Value {
+    pub fn samples(&self) -> document::Samples {
         let [received, stored, covered] =
-            ["received", "stored", "covered"].map(|key| self.sum(key));
+            [self.sum(|it| it.received), self.sum(|it| it.stored), self.sum(|it| it.covered)];
         let saved = covered as f64 / received.max(1) as f64;
         let verb = if self.is_trial() { "would be stored" } else { "stored" };
         let text = match received {
@@ -146,15 +145,15 @@ impl Summary<'_> {
                 )
             }
         };
-        json!({ "received": received, "stored": stored, "saved": saved, "text": text })
+        document::Samples { received, stored, saved, text }
     }
 
     /// Returns how many scrapes standbys have filled in, and for which targets most often.
-    pub fn filled(&self) -> Value {
-        let [scrapes, targets] = ["filled_scrapes", "filled_targets"].map(|key| self.sum(key));
-        let most = most_gap_filled_targets(
-            self.reports().flat_map(|it| list(&it["targets"])).cloned().collect(),
-        );
+    pub fn filled(&self) -> document::Filled {
+        let [scrapes, targets] =
+            [self.sum(|it| it.filled_scrapes), self.sum(|it| it.filled_targets)];
+        let most =
+            most_gap_filled_targets(self.reports().flat_map(|it| &it.targets).cloned().collect());
         let text = match (scrapes, targets) {
             (0, _) => "No standby has had to fill in a scrape.".to_owned(),
             (_, 0) => format!(
@@ -167,7 +166,7 @@ impl Summary<'_> {
                 counted(targets, "target")
             ),
         };
-        json!({ "scrapes": scrapes, "targets": targets, "most": most, "text": text })
+        document::Filled { scrapes, targets, most, text }
     }
 }
 
@@ -197,17 +196,19 @@ mod tests {
     fn samples_are_not_called_stored_while_another_node_is_a_trial() {
         let others = &[(
             ([10, 0, 0, 1], 1).into(),
-            json!({ "trial": true, "received": 2, "stored": 1, "covered": 1 }),
+            Report { trial: true, received: 2, stored: 1, covered: 1, ..Report::default() },
         )];
-        let samples = Summary { own: &json!({ "trial": false }), others }.samples();
-        assert_eq!(samples["text"], "2 samples received, 1 would be stored: 50% saved.");
+        let samples =
+            Summary { own: &Report { trial: false, ..Report::default() }, others }.samples();
+        assert_eq!(samples.text, "2 samples received, 1 would be stored: 50% saved.");
     }
 
     #[test]
     fn nothing_is_called_saved_while_samples_are_missed() {
         let samples =
-            Summary { own: &json!({ "received": 2, "covered": 1 }), others: &[] }.samples();
-        assert_eq!(samples["text"], "2 samples received, 0 stored, 1 missed.");
+            Summary { own: &Report { received: 2, covered: 1, ..Report::default() }, others: &[] }
+                .samples();
+        assert_eq!(samples.text, "2 samples received, 0 stored, 1 missed.");
     }
 
     #[test]
@@ -217,30 +218,30 @@ mod tests {
             samples,
             ..Loss::new(cause, String::new(), now.before(Millis(hours_ago * 3_600_000)))
         };
-        let line = |losses: &[Loss], other: Value| {
+        let line = |losses: &[Loss], other: Report| {
             let others = &[(([10, 0, 0, 1], 1).into(), other)];
-            Summary { own: &json!({}), others }.missing(losses, now)["text"].clone()
+            Summary { own: &Report::default(), others }.missing(losses, now).text
         };
         let cases = [
-            (vec![], json!({}), "No loss is known"),
+            (vec![], Report::default(), "No loss is known"),
             (
                 vec![],
-                json!({ "waiting": true }),
+                Report { waiting: true, ..Report::default() },
                 "No loss is known, but samples wait for an endpoint",
             ),
             (
                 vec![],
-                json!({ "silent": true }),
+                Report { silent: true, ..Report::default() },
                 "Samples may be missing: no source of a group pushes",
             ),
             (
                 vec![loss(LossCause::Late, 5, 25)],
-                json!({}),
+                Report::default(),
                 "No loss is known from the last 24 hours",
             ),
             (
                 vec![loss(LossCause::Late, 1, 2)],
-                json!({}),
+                Report::default(),
                 "1 sample is missing from the last 24 hours",
             ),
             (
@@ -249,7 +250,7 @@ mod tests {
                     loss(LossCause::Late, 345, 2),
                     loss(LossCause::Late, 5, 25),
                 ],
-                json!({}),
+                Report::default(),
                 "Up to 12,345 samples are missing, and more are being lost",
             ),
         ];

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::admin::document;
 use crate::admin::state::{AdminState, describe_group, lossy_text};
 use crate::election::source::GroupName;
 use crate::runtime::log::local_time;
@@ -20,24 +21,25 @@ pub fn waiting_for_endpoint(state: &AdminState, endpoint: &Endpoint) -> Vec<Wait
 }
 
 /// Renders one source's requests that wait for an endpoint, for the status.
-pub fn json(state: &AdminState, waiting: &Waiting) -> Value {
+pub fn json(state: &AdminState, waiting: &Waiting) -> document::Waiting {
     let known = state.known_sources.find(waiting.source);
     let names = known.as_ref().map(|known| &known.names);
-    json!({
-        "place": match waiting.place {
+    document::Waiting {
+        place: match waiting.place {
             WaitingPlace::Source => "source",
             WaitingPlace::Hold => "hold",
             WaitingPlace::Queue => "queue",
             WaitingPlace::SetAside => "set_aside",
-        },
-        "tenant": names.map(|names| lossy_text(&names.tenant)),
-        "group": names.map(|names| lossy_text(&names.group)),
-        "source": names.map(|names| &names.source),
-        "key": waiting.source.to_string(),
-        "requests": waiting.requests,
-        "since": waiting.since.0,
-        "words": waiting.message,
-    })
+        }
+        .into(),
+        tenant: names.map(|names| lossy_text(&names.tenant).into()),
+        group: names.map(|names| lossy_text(&names.group).into()),
+        source: names.map(|names| names.source.clone()),
+        key: waiting.source.to_string(),
+        requests: waiting.requests,
+        since: waiting.since.0,
+        words: waiting.message.clone(),
+    }
 }
 
 /// Says in one sentence what waits, since when, why, and what an operator can do.

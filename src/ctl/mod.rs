@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::admin::document::{self, Group, Reply};
 use crate::admin::state::{json_text, list};
 use crate::base::limits::{LEDGER_TRANSFER_TIMEOUT, MESSAGE_BYTES_MAX, OPERATOR_REQUEST_TIMEOUT};
 use crate::base::text::{plain, shortened};
@@ -30,21 +31,17 @@ const USAGE: u8 = 2;
 
 /// Prints the status of a node. Fails if the node is not ready.
 pub fn status(options: &Status) -> ExitCode {
-    let render = if options.json { json_text } else { table::status_text };
-    options.admin_target().map_or_else(misused, |node| print_status(&node, render))
+    options.admin_target().map_or_else(misused, |node| print_status(&node, options.json))
 }
 
-fn print_status(node: &AdminTarget<'_>, render: fn(&Value) -> String) -> ExitCode {
+fn print_status(node: &AdminTarget<'_>, is_json: bool) -> ExitCode {
     node.idle_flags().for_each(print_error);
-    let document = match fetch_status(node) {
-        Ok(document) => document,
+    let (status, json) = match fetch_status(node) {
+        Ok(both) => both,
         Err(why) => return fail(&why),
     };
-    print!("{}", render(&document));
-    match document["ready"] {
-        Value::Bool(true) => ExitCode::SUCCESS,
-        _ => ExitCode::FAILURE,
-    }
+    print!("{}", if is_json { json_text(&json) } else { table::status_text(&status) });
+    if status.ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Sends an action to a node, and waits until it is done.
@@ -57,7 +54,7 @@ pub fn ctl(options: &Ctl) -> ExitCode {
         if target(options).contains('?') {
             print_error("status shows all groups and sources, whichever are named");
         }
-        return print_status(&node, table::status_text);
+        return print_status(&node, false);
     }
     node.idle_flags().for_each(print_error);
     match (options.act.as_str(), &options.series) {
@@ -85,8 +82,8 @@ pub fn ctl(options: &Ctl) -> ExitCode {
         Ok(answer) => answer,
         Err(error) => return fail(&no_answer_message(&options.admin, &error)),
     };
-    let answer: Value = serde_json::from_str(&body).unwrap_or_default();
-    match (status, answer["message"].as_str(), answer["error"].as_str()) {
+    let answer: Reply = serde_json::from_str(&body).unwrap_or_default();
+    match (status, answer.message.as_deref(), answer.error.as_deref()) {
         (200, Some(message), _) => {
             println!("{}", plain(message));
             ExitCode::SUCCESS
@@ -111,16 +108,16 @@ fn explain(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
             Ok(answer) => answer,
             Err(error) => return fail(&no_answer_message(&options.admin, &error)),
         };
-        let answer: Value = serde_json::from_str(&body).unwrap_or_default();
-        let message = answer["message"].as_str().unwrap_or_default();
-        match (status, answer["error"].as_str()) {
+        let answer: Reply = serde_json::from_str(&body).unwrap_or_default();
+        let message = answer.message.as_deref().unwrap_or_default();
+        match (status, answer.error.as_deref()) {
             (400, Some(error)) => return misused(error),
             (_, Some(error)) => return fail(error),
-            (200, None) if answer["series"][0].is_object() => {
+            (200, None) if !answer.series.is_empty() => {
                 print!("{}", table::series_text(&answer));
                 return ExitCode::SUCCESS;
             }
-            (200, None) if answer["searching"] != true || options.no_wait => return fail(message),
+            (200, None) if !answer.searching || options.no_wait => return fail(message),
             (200, None) if has_waited => {}
             (200, None) => print_error(message),
             _ => return fail(&format!("{} answers {status}: {}", options.admin, body.trim())),
@@ -159,11 +156,11 @@ fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
     let (begun, mut shown) = (Instant::now(), String::new());
     loop {
         thread::sleep(STATUS_EVERY);
-        let document = match fetch_status(node) {
+        let (document, _) = match fetch_status(node) {
             Ok(document) => document,
             Err(why) => return fail(&why),
         };
-        let groups: Vec<&Value> = selected_groups(&document, options).collect();
+        let groups: Vec<&Group> = selected_groups(&document, options).collect();
         let waited = begun.elapsed();
         let open_max = if options.act == "handover" { LEADER_WAIT_MAX } else { ACTION_WAIT_MAX };
         match groups.iter().map(|group| action_progress(group, options)).max() {
@@ -189,13 +186,14 @@ fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
 }
 
 /// Names what an open action waits for in a group.
-fn awaited(group: &Value, options: &Ctl) -> String {
-    let thing = match (options.act.as_str(), group["wish"]["source"].as_str()) {
+fn awaited(group: &Group, options: &Ctl) -> String {
+    let thing = match (options.act.as_str(), group.wish.as_ref().and_then(|it| it.source.as_ref()))
+    {
         ("handover", _) => "another node to take the lead".to_owned(),
         (_, Some(source)) => format!("'{source}' to push, and to take the seat"),
         (_, None) => "the endpoints to take the samples that were held".to_owned(),
     };
-    format!("{thing} in {}", table::describe_group(group))
+    format!("{thing} in {}", table::describe_group(&group.tenant, &group.group))
 }
 
 /// Progress of an action in one group, ordered from best to worst.
@@ -210,25 +208,25 @@ enum ActionProgress {
 }
 
 /// Derives from a group's status JSON how far the requested action has got.
-fn action_progress(group: &Value, options: &Ctl) -> ActionProgress {
+fn action_progress(group: &Group, options: &Ctl) -> ActionProgress {
     if options.act == "handover" {
-        return match group["lead"].as_str() {
-            Some("another") => ActionProgress::Done,
+        return match group.lead.as_str() {
+            "another" => ActionProgress::Done,
             _ => ActionProgress::Open,
         };
     }
-    if group["lead"] != "us" {
+    if group.lead != "us" {
         return ActionProgress::Elsewhere;
     }
-    let sits = group["promoted"].as_str() == options.source.as_deref();
-    let is_pinned = group["pinned"] == true;
+    let sits = group.promoted == options.source;
+    let is_pinned = group.pinned;
     let has_come = match options.act.as_str() {
         "promote" => sits,
         "pin" => is_pinned && (sits || options.source.is_none()),
         "unpin" => !is_pinned,
-        _ => !sits && group["promoted"].is_string(),
+        _ => !sits && group.promoted.is_some(),
     };
-    match (group["wish"].is_null(), has_come, group["stage"] == "steady") {
+    match (group.wish.is_none(), has_come, group.stage == "steady") {
         (true, true, true) => ActionProgress::Done,
         (true, false, _) => ActionProgress::GivenUp,
         (false, _, _) | (true, true, false) => ActionProgress::Open,
@@ -236,27 +234,35 @@ fn action_progress(group: &Value, options: &Ctl) -> ActionProgress {
 }
 
 /// Returns the groups that the arguments name.
-fn selected_groups<'d>(document: &'d Value, options: &Ctl) -> impl Iterator<Item = &'d Value> {
+fn selected_groups<'d>(
+    document: &'d document::Status,
+    options: &Ctl,
+) -> impl Iterator<Item = &'d Group> {
     let is_named = options.tenant.is_some() || options.group.is_some();
     let (tenant, group) = (options.tenant.clone(), options.group.clone());
     // A drained source usually belongs to only a few of the groups.
     let drained = options.source.clone().filter(|_| options.act == "drain");
-    list(&document["groups"]).iter().filter(move |it| {
-        let is = |key: &str, wanted: &Option<String>| {
-            it[key].as_str() == Some(wanted.as_deref().unwrap_or_default())
-        };
-        let has = |name: &String| list(&it["sources"]).iter().any(|source| source["name"] == *name);
-        (!is_named || (is("tenant", &tenant) && is("group", &group)))
+    document.groups.iter().filter(move |it| {
+        let is = |own: &str, wanted: &Option<String>| own == wanted.as_deref().unwrap_or_default();
+        let has = |name: &String| it.sources.iter().any(|source| source.name == *name);
+        (!is_named || (is(&it.tenant, &tenant) && is(&it.group, &group)))
             && drained.as_ref().is_none_or(has)
     })
 }
 
-fn fetch_status(node: &AdminTarget<'_>) -> Result<Value, String> {
+/// Also returns the JSON itself, which has the fields of a later release.
+fn fetch_status(node: &AdminTarget<'_>) -> Result<(document::Status, Value), String> {
     let (admin, asked) = (node.admin, node.ask(AdminMethod::Get, "/status"));
     let answer = asked.map_err(|error| no_answer_message(admin, &error))?;
     let body = plain(answer.body.trim());
-    match (answer.status, serde_json::from_str(&answer.body)) {
-        (200, Ok(document)) => Ok(document),
+    match (
+        answer.status,
+        serde_json::from_str(&answer.body).and_then(|it| Ok((it, answer.body.parse()?))),
+    ) {
+        (200, Ok(both)) => Ok(both),
+        (200, Err(error)) if error.is_data() => {
+            Err(format!("{admin} answers a status that can't be read: {error}"))
+        }
         (status, _) => Err(format!("{admin} answers {status}: {body:.200}")),
     }
 }
@@ -303,17 +309,20 @@ mod tests {
 
     #[test]
     fn an_action_is_done_when_the_group_shows_it_and_this_node_still_leads() {
+        let read = |json| serde_json::from_value::<Group>(json).expect("it is a group");
         let group = |name: &str, promoted: &str, pinned: bool| {
-            json!({ "tenant": "", "group": name, "promoted": promoted, "pinned": pinned, "wish": null,
-                "lead": "us", "stage": "steady", "sources": [{ "name": "x" }, { "name": "y" }] })
+            read(
+                json!({ "tenant": "", "group": name, "promoted": promoted, "pinned": pinned, "wish": null,
+                "lead": "us", "stage": "steady", "sources": [{ "name": "x" }, { "name": "y" }] }),
+            )
         };
         let (a, b) = (group("a", "x", true), group("b", "y", false));
         let with = |key: &str, value: Value| {
-            let mut group = a.clone();
+            let mut group = json!(a);
             group[key] = value;
-            group
+            read(group)
         };
-        let state = |action: &str, source: &str, group: &Value| {
+        let state = |action: &str, source: &str, group: &Group| {
             action_progress(group, &options(action, None, source))
         };
         assert_eq!(state("promote", "x", &a), ActionProgress::Done);
@@ -337,7 +346,7 @@ mod tests {
             shown("promote", &a).contains("endpoints")
                 && shown("handover", &a).contains("another node")
         );
-        let document = json!({ "groups": [a.clone(), b] });
+        let document = document::Status { groups: vec![a.clone(), b], ..Default::default() };
         let named = |action, group, source| {
             selected_groups(&document, &options(action, group, source)).count()
         };

@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
+use crate::admin::badges::Severity;
+use crate::admin::document::{Cluster, Endpoint, Group, Handover, LastHour, Loss, Reply, Status};
 use crate::admin::state::list;
 use crate::base::text::{counted, plain};
 use crate::base::time::Millis;
@@ -15,77 +17,73 @@ const LOSSES_SHOWN: usize = 10;
 /// two cells.
 const TIMELINE_SYMBOLS: &str = " .=+?x";
 
-/// Renders the JSON of `/status` as the output of `highlander status`.
-pub fn status_text(document: &Value) -> String {
-    let (mut out, now) = (String::new(), &document["now"]);
-    let up = seconds(&document["up"]);
-    let line = |key: &str, out: &mut String| {
-        // Older releases don't send these fields.
-        document["missing"][key].as_str().iter().for_each(|it| _ = writeln!(out, "{}", plain(it)));
-    };
+/// Renders the status as the output of `highlander status`.
+pub fn status_text(status: &Status) -> String {
+    let (mut out, Status { now, missing, verdict, wrong, cluster, hold, .. }) =
+        (String::new(), status);
     // A present fault stands above a past loss.
-    let is_loss_first = document["missing"]["present"] == true
-        || document["verdict"]["severity"].as_str().is_none_or(|it| it == "well");
+    let is_loss_first =
+        missing.present || verdict.as_ref().is_none_or(|it| it.severity == Severity::Well.name());
     if is_loss_first {
-        line("text", &mut out);
+        line("", &missing.text, &mut out);
     }
-    match (&document["verdict"]["text"], list(&document["wrong"])) {
+    match verdict {
+        Some(verdict) => line("", &verdict.text, &mut out),
         // A node of an earlier release has no verdict.
-        (Value::Null, []) => out.push_str("all is well\n"),
-        (Value::Null, _) => {}
-        (verdict, _) => _ = writeln!(out, "{}", text(verdict)),
+        None if wrong.is_empty() => out.push_str("all is well\n"),
+        None => {}
     }
-    list(&document["wrong"]).iter().for_each(|it| _ = writeln!(out, "wrong: {}", text(it)));
+    wrong.iter().for_each(|it| line("wrong: ", it, &mut out));
     if !is_loss_first {
-        line("text", &mut out);
+        line("", &missing.text, &mut out);
     }
-    line("scope", &mut out);
-    list(&document["notes"]).iter().for_each(|it| _ = writeln!(out, "note: {}", text(it)));
-    for node in list(&document["cluster"]["unreported"]) {
+    line("", &missing.scope, &mut out);
+    status.notes.iter().for_each(|it| line("note: ", it, &mut out));
+    for node in cluster.iter().flat_map(|it| &it.unreported) {
         let _ = writeln!(
             out,
             "node {} sends no report, so this does not cover the groups that it leads",
             text(node)
         );
     }
-    let _ = writeln!(out, "\nhighlander {}, up for {up}", text(&document["version"]));
-    samples(document, &mut out);
-    losses(list(&document["losses"]), now, &mut out);
-    endpoints(list(&document["endpoints"]), &mut out);
-    let mut groups: Vec<&Value> = list(&document["groups"]).iter().collect();
-    let severities = ["note", "wrong", "missing"];
+    let _ = writeln!(out, "\nhighlander {}, up for {}", text(&status.version), seconds(status.up));
+    samples(status, &mut out);
+    losses(&status.losses, *now, &mut out);
+    endpoints(&status.endpoints, &mut out);
+    let mut groups = Vec::from_iter(&status.groups);
     groups.sort_by_key(|it| {
-        Reverse(severities.iter().position(|word| it["marks"][0]["severity"] == *word))
+        Reverse(
+            it.marks.first().and_then(|it| Severity::named(&it.severity)).unwrap_or(Severity::Well),
+        )
     });
-    groups.iter().for_each(|it| group(it, now, &mut out));
-    if groups.iter().any(|it| it["last_hour"]["sources"][0].is_object()) {
+    groups.iter().for_each(|it| group(it, *now, &mut out));
+    if groups.iter().flat_map(|it| &it.last_hour).any(|it| !it.sources.is_empty()) {
         out.push_str("\nlast hour: = stored, + filled in, . standby, x missing, ? nobody pushed\n");
     }
-    handovers(list(&document["handovers"]), now, &mut out);
-    if let Value::Object(cluster) = &document["cluster"] {
-        let others: Vec<String> = list(&cluster["others"]).iter().map(text).collect();
+    handovers(&status.handovers, *now, &mut out);
+    if let Some(Cluster { others, pages, .. }) = cluster {
         let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
-        let _ = writeln!(out, "\nother nodes: {others}");
-        for page in list(&document["cluster"]["pages"]) {
-            let _ = writeln!(out, "  its sources: highlander status --admin {}", text(page));
-        }
+        line("\nother nodes: ", &others, &mut out);
+        pages.iter().for_each(|it| line("  its sources: highlander status --admin ", it, &mut out));
     }
-    let hold = &document["hold"];
-    let _ = writeln!(out, "\nheld: {} of {}", bytes(&hold["bytes"]), bytes(&hold["limit"]));
+    let _ = writeln!(out, "\nheld: {} of {}", bytes(hold.bytes as u64), bytes(hold.limit as u64));
     out
 }
 
 /// Appends the summary of samples, and a table of the targets that standbys filled in most.
-fn samples(document: &Value, out: &mut String) {
-    if document["trial"] == true {
+fn samples(Status { trial, samples, filled, now, .. }: &Status, out: &mut String) {
+    if *trial {
         out.push_str("This is a trial: nothing is stored.\n");
     }
-    for part in ["samples", "filled"] {
-        document[part]["text"].as_str().iter().for_each(|it| _ = writeln!(out, "{}", plain(it)));
-    }
-    let rows = list(&document["filled"]["most"]).iter().map(|it| {
-        let last = since(&document["now"], &it["last"]) + " ago";
-        [text(&it["name"]), describe_group(it), text(&it["scrapes"]), last]
+    line("", &samples.text, out);
+    line("", &filled.text, out);
+    let rows = filled.most.iter().map(|it| {
+        [
+            text(&it.name),
+            describe_group(&it.tenant, &it.group),
+            it.scrapes.to_string(),
+            since(*now, it.last) + " ago",
+        ]
     });
     if rows.len() > 0 {
         table(["target", "group", "scrapes", "last"], rows, out);
@@ -93,67 +91,62 @@ fn samples(document: &Value, out: &mut String) {
 }
 
 /// Appends one group: its leader, a table of its sources, its findings and its timeline.
-fn group(group: &Value, now: &Value, out: &mut String) {
-    let lead = match (text(&group["lead"]).as_str(), &group["relayed_to"]) {
+fn group(group: &Group, now: i64, out: &mut String) {
+    let lead = match (group.lead.as_str(), &group.relayed_to) {
         ("us", _) => "led here".to_owned(),
-        ("another", Value::String(to)) => format!("led by the node at {}", plain(to)),
-        ("another", _) => "led by another node".to_owned(),
+        ("another", Some(to)) => format!("led by the node at {}", plain(to)),
+        ("another", None) => "led by another node".to_owned(),
         _ => "led by nobody".to_owned(),
     };
-    let _ = write!(out, "\n{}: {lead}", describe_group(group));
-    match list(&group["marks"]) {
-        [] => _ = write!(out, ", {}", text(&group["stage"])),
-        marks => marks.iter().for_each(|mark| _ = write!(out, ", {}", text(&mark["text"]))),
+    let _ = write!(out, "\n{}: {lead}", describe_group(&group.tenant, &group.group));
+    match &group.marks[..] {
+        [] => _ = write!(out, ", {}", text(&group.stage)),
+        marks => marks.iter().for_each(|mark| _ = write!(out, ", {}", text(&mark.text))),
     }
-    if group["pinned"] == true {
+    if group.pinned {
         out.push_str(", pinned");
     }
-    if let Value::Object(wish) = &group["wish"] {
-        let what = if wish["pin"] == true { "promoted and pinned" } else { "promoted" };
-        let _ = write!(out, ", '{}' is to be {what}", text(&wish["source"]));
+    if let Some(wish) = &group.wish {
+        let what = if wish.pin { "promoted and pinned" } else { "promoted" };
+        let _ =
+            write!(out, ", '{}' is to be {what}", text(wish.source.as_deref().unwrap_or_default()));
     }
     out.push('\n');
-    let rows = list(&group["sources"]).iter().map(|source| {
-        let is_promoted = source["promoted"] == true;
-        let why = match is_promoted {
-            true => "promoted".to_owned(),
-            false => text(&source["why_not"]),
-        };
+    let rows = group.sources.iter().map(|it| {
         [
-            if is_promoted { "*" } else { "" }.to_owned(),
-            text(&source["name"]),
-            text(&source["weight"]),
-            text(&source["address"]),
-            seconds(&source["silence"]),
-            since(now, &source["newest"]),
-            count(&source["series"]),
-            count(&source["targets"]),
-            why,
+            if it.promoted { "*" } else { "" }.to_owned(),
+            text(&it.name),
+            it.weight.to_string(),
+            text(&it.address),
+            or_dash(it.silence.map(seconds)),
+            or_dash(it.newest.map(|at| since(now, at))),
+            or_dash(it.series),
+            or_dash(it.targets),
+            text(if it.promoted { "promoted" } else { it.why_not.as_deref().unwrap_or_default() }),
         ]
     });
     let head = ["", "source", "weight", "address", "silent", "behind", "series", "targets", ""];
     table(head, rows, out);
-    for finding in list(&group["findings"]) {
-        let _ = writeln!(out, "  {}", text(&finding["text"]));
-        for it in list(&finding["targets"]) {
-            let (name, why, span) = (text(&it["name"]), text(&it["why"]), since(now, &it["since"]));
-            let _ = writeln!(out, "    {name}: {why} for {span}");
+    for finding in &group.findings {
+        line("  ", &finding.text, out);
+        for it in &finding.targets {
+            line("    ", &format!("{}: {} for {}", it.name, it.why, since(now, it.since)), out);
         }
     }
-    last_hour(&group["last_hour"], out);
+    group.last_hour.iter().for_each(|it| last_hour(it, out));
 }
 
 /// Appends a group's timeline of the last hour, with one row for each source.
-fn last_hour(hour: &Value, out: &mut String) {
-    let strip = |cells: &Value| {
+fn last_hour(hour: &LastHour, out: &mut String) {
+    let strip = |cells: &str| {
         let cells: Vec<char> = text(cells).chars().collect();
         let most = |two: &[char]| two.iter().copied().max_by_key(|it| TIMELINE_SYMBOLS.find(*it));
         format!("|{}|", cells.chunks(2).filter_map(most).collect::<String>())
     };
     let mut rows: Vec<_> =
-        list(&hour["sources"]).iter().map(|it| [text(&it["name"]), strip(&it["cells"])]).collect();
-    if !text(&hour["missing"]).trim().is_empty() {
-        rows.push(["missing".to_owned(), strip(&hour["missing"])]);
+        hour.sources.iter().map(|it| [text(&it.name), strip(&it.cells)]).collect();
+    if !hour.missing.trim().is_empty() {
+        rows.push(["missing".to_owned(), strip(&hour.missing)]);
     }
     if !rows.is_empty() {
         table(["last hour", &format!("{:<59}now", "1h ago")], rows.into_iter(), out);
@@ -161,90 +154,85 @@ fn last_hour(hour: &Value, out: &mut String) {
 }
 
 /// Appends the first `LOSSES_SHOWN` entries of the list of data losses.
-fn losses(losses: &[Value], now: &Value, out: &mut String) {
+fn losses(losses: &[Loss], now: i64, out: &mut String) {
     if !losses.is_empty() {
         let _ = writeln!(out, "\nlosses, {} of {}", losses.len().min(LOSSES_SHOWN), losses.len());
     }
     for it in losses.iter().take(LOSSES_SHOWN) {
-        let group = if it["group"].is_null() { "any group".to_owned() } else { describe_group(it) };
-        let to = if it["to"].is_null() { "now".to_owned() } else { since(now, &it["to"]) + " ago" };
-        let _ = write!(
-            out,
-            "  {group}: {}, from {} ago to {to}",
-            text(&it["cause"]),
-            since(now, &it["from"])
-        );
-        for (key, unit) in [("samples", "sample"), ("requests", "request")] {
-            let amount = it[key].as_u64().filter(|it| *it > 0);
-            amount.iter().for_each(|amount| _ = write!(out, ", {}", counted(*amount, unit)));
+        let group = it
+            .tenant
+            .as_ref()
+            .zip(it.group.as_ref())
+            .map_or("any group".into(), |it| describe_group(it.0, it.1));
+        let to = it.to.map_or("now".into(), |to| since(now, to) + " ago");
+        let _ =
+            write!(out, "  {group}: {}, from {} ago to {to}", text(&it.cause), since(now, it.from));
+        for (amount, unit) in
+            [(it.samples, "sample"), (it.requests, "request")].into_iter().filter(|it| it.0 > 0)
+        {
+            let _ = write!(out, ", {}", counted(amount, unit));
         }
-        it["node"].as_str().iter().for_each(|node| _ = write!(out, ", on node {}", plain(node)));
-        it["acknowledged"].as_i64().iter().for_each(|_| out.push_str(", acknowledged"));
-        let _ = writeln!(out, "\n    {}", text(&it["words"]));
-        list(&it["examples"]).iter().for_each(|it| _ = writeln!(out, "    such as {}", text(it)));
+        it.node.iter().for_each(|node| _ = write!(out, ", on node {}", plain(node)));
+        it.acknowledged.iter().for_each(|_| out.push_str(", acknowledged"));
+        let _ = writeln!(out, "\n    {}", text(&it.words));
+        it.examples.iter().for_each(|it| line("    such as ", it, out));
     }
 }
 
 /// Formats an answer of `/api/v1/explain`.
-pub fn series_text(answer: &Value) -> String {
+pub fn series_text(answer: &Reply) -> String {
     let mut out = String::new();
-    for series in list(&answer["series"]) {
-        let _ = writeln!(out, "{} in {}", text(&series["labels"]), describe_group(series));
-        list(&series["lines"]).iter().for_each(|line| _ = writeln!(out, "  {}", text(line)));
+    for series in &answer.series {
+        let _ = writeln!(
+            out,
+            "{} in {}",
+            text(&series.labels),
+            describe_group(&series.tenant, &series.group)
+        );
+        series.lines.iter().for_each(|it| line("  ", it, &mut out));
     }
-    answer["message"].as_str().iter().for_each(|message| _ = writeln!(out, "{}", plain(message)));
+    answer.message.iter().for_each(|it| line("", it, &mut out));
     out
 }
 
-/// Formats a number from the status, or `-` if it is null.
-fn count(value: &Value) -> String {
-    if value.is_null() { "-".to_owned() } else { text(value) }
-}
-
-fn endpoints(endpoints: &[Value], out: &mut String) {
+fn endpoints(endpoints: &[Endpoint], out: &mut String) {
     out.push_str("\nendpoints\n");
     let rows = endpoints.iter().map(|endpoint| {
-        let addresses: Vec<String> = list(&endpoint["addresses"]).iter().map(text).collect();
-        let queue = match &endpoint["queue"] {
-            Value::Null => "direct".to_owned(),
-            queue => format!(
-                "{}, {}",
-                counted(queue["requests"].as_u64().unwrap_or(0), "request"),
-                bytes(&queue["bytes"])
-            ),
-        };
-        let queue = if endpoint["removed"] == true { queue + ", removed" } else { queue };
-        let said = endpoint["said"].as_object().into_iter().flatten();
-        let said: Vec<String> = said.map(|(code, count)| format!("{count} x {code}")).collect();
-        [text(&endpoint["name"]), addresses.join(", "), queue, said.join(", ")]
+        let queue = endpoint.queue.as_ref().map_or("direct".into(), |it| {
+            format!("{}, {}", counted(it.requests, "request"), bytes(it.bytes))
+        });
+        let queue = if endpoint.removed { queue + ", removed" } else { queue };
+        let said =
+            Vec::from_iter(endpoint.said.iter().map(|(code, count)| format!("{count} x {code}")));
+        [text(&endpoint.name), text(&endpoint.addresses.join(", ")), queue, text(&said.join(", "))]
     });
     table(["name", "addresses", "queue", "said"], rows, out);
 }
 
 /// Appends a table of the recent failovers.
-fn handovers(handovers: &[Value], now: &Value, out: &mut String) {
+fn handovers(handovers: &[Handover], now: i64, out: &mut String) {
     if handovers.is_empty() {
         return;
     }
     out.push_str("\nlast hand-overs\n");
     let rows = handovers.iter().take(HANDOVERS_SHOWN).map(|it| {
         [
-            format!("{} ago", since(now, &it["at"])),
-            describe_group(it),
-            format!("{} -> {}", text(&it["from"]), text(&it["to"])),
-            text(&it["reason"]),
-            seconds(&it["bridged"]),
-            text(&it["replayed"]),
-            text(&it["skipped"]),
-            text(&it["lost"]),
+            since(now, it.at) + " ago",
+            describe_group(&it.tenant, &it.group),
+            format!("{} -> {}", text(&it.from), text(&it.to)),
+            text(&it.reason),
+            seconds(it.bridged),
+            it.replayed.to_string(),
+            it.skipped.to_string(),
+            it.lost.to_string(),
         ]
     });
     let head = ["when", "group", "from -> to", "reason", "bridged", "replayed", "skipped", "lost"];
     table(head, rows, out);
 }
 
-pub fn describe_group(of: &Value) -> String {
-    match (text(&of["tenant"]).as_str(), text(&of["group"]).as_str()) {
+pub fn describe_group(tenant: &str, group: &str) -> String {
+    match (&*plain(tenant), &*plain(group)) {
         ("", "") => "the default group".to_owned(),
         (tenant, "") => format!("tenant '{tenant}'"),
         ("", group) => format!("group '{group}'"),
@@ -270,35 +258,36 @@ fn table<const N: usize>(
     }
 }
 
-/// Formats a JSON value for a terminal, without quotes or control characters. Null becomes empty.
-fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => plain(text).into_owned(),
-        Value::Null => String::new(),
-        other => other.to_string(),
+/// Appends a node's text as a line, unless it is empty, as the fields are that an earlier release lacks.
+fn line(start: &str, text: &str, out: &mut String) {
+    if !text.is_empty() {
+        let _ = writeln!(out, "{start}{}", plain(text));
     }
 }
 
+/// Returns a node's text without control characters.
+fn text(text: &str) -> String {
+    plain(text).into_owned()
+}
+
+fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or("-".into(), |it| it.to_string())
+}
+
 /// Formats milliseconds with tenths of a second, or from a minute on in whole seconds.
-fn seconds(value: &Value) -> String {
-    let Some(ms) = value.as_u64() else { return "-".to_owned() };
+fn seconds(ms: u64) -> String {
     match ms {
         0..60_000 => format!("{}.{}s", ms / 1000, ms % 1000 / 100),
         _ => Millis(ms / 1000 * 1000).to_string(),
     }
 }
 
-/// Formats the time from `at` to `now`, or `-` if either is missing.
-fn since(now: &Value, at: &Value) -> String {
-    match (now.as_i64(), at.as_i64()) {
-        (Some(now), Some(at)) => seconds(&Value::from(now.saturating_sub(at).max(0))),
-        _ => "-".to_owned(),
-    }
+fn since(now: i64, at: i64) -> String {
+    seconds(now.saturating_sub(at).max(0).unsigned_abs())
 }
 
-fn bytes(value: &Value) -> String {
-    const MIB: f64 = 1024.0 * 1024.0;
-    value.as_f64().map_or_else(String::new, |bytes| format!("{:.1} MiB", bytes / MIB))
+fn bytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
 #[cfg(test)]
@@ -377,6 +366,9 @@ other nodes: none
 
 held: 1.0 MiB of 512.0 MiB
 ";
-        assert_eq!(status_text(&document), expected);
+        assert_eq!(
+            status_text(&serde_json::from_value(document).expect("missing fields have defaults")),
+            expected
+        );
     }
 }
