@@ -16,9 +16,10 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
 use crate::election::source::SourceId;
-use crate::ledger::group_ledger::inspection::{Awaited, SampleFacts, SeriesFacts};
+use crate::ledger::group_ledger::inspection::{SampleFacts, SeriesFacts};
 use crate::ledger::io::registry::LedgerHandle;
 use crate::ledger::io::searches::{FOUND_MAX, Found, Question};
+use crate::ledger::rule::reason::Reason;
 use crate::wire::http::head::query_pairs;
 use crate::wire::http::page::{Page, PageStatus};
 use crate::wire::remote_write::labels::LabelSet;
@@ -78,7 +79,7 @@ fn answer(question: &Question, state: &AdminState) -> Option<Value> {
     let mut facts_of = |shared: &LedgerHandle, labels: &LabelSet| loop {
         let series = series_of(shared, labels)?;
         match shared.ledger.try_lock() {
-            Some(ledger) => break ledger.explain(series, now),
+            Some(mut ledger) => break ledger.explain(series, now),
             None if pauses == LOCK_RETRIES_MAX => break None,
             None => thread::sleep(Duration::from_millis(1)),
         }
@@ -154,6 +155,7 @@ impl SeriesExplainer<'_> {
             "sent": facts.map(|it| it.sent.iter().map(sample).collect::<Value>()),
             "stored": facts.and_then(|it| it.stored.as_ref().map(sample)),
             "waiting": facts.map(|it| it.waiting.len()),
+            "reason": facts.and_then(|it| Some(it.next?.1)),
             "lines": lines,
         })
     }
@@ -161,7 +163,7 @@ impl SeriesExplainer<'_> {
     /// Turns the ledger's facts about a series into sentences for the operator.
     fn lines(
         &self,
-        SeriesFacts { interval_ms, sent, stored, waiting, awaited }: &SeriesFacts,
+        SeriesFacts { interval_ms, sent, stored, waiting, next, awaited, decisions }: &SeriesFacts,
     ) -> Vec<String> {
         let sends = |it: &SampleFacts| match it.is_marker {
             true => format!("'{}' has ended it {}", self.name(it.source), self.ago(it.time)),
@@ -179,26 +181,31 @@ impl SeriesExplainer<'_> {
             let kind = if it.is_marker { "a stale marker" } else { "a sample" };
             format!("stored last: {kind} of '{}' from {}", self.name(it.source), self.ago(it.time))
         }));
-        let awaited = match *awaited {
-            Awaited::Nobody => "the next sample".to_owned(),
-            Awaited::Endpoints => "the endpoints".to_owned(),
-            Awaited::Leader => "the node that leads".to_owned(),
-            Awaited::Source(source, due) => {
-                let left = Millis(due.since(self.state.clock.now()).0 / 1000 * 1000);
-                format!("'{}', at most {left} more", self.name(source))
-            }
+        let decision = |(it, reason): &(SampleFacts, Reason)| {
+            let kind = if it.is_marker { "a stale marker" } else { "a sample" };
+            format!(
+                "{kind} of '{}' from {} {}",
+                self.name(it.source),
+                self.ago(it.time),
+                reason.words()
+            )
         };
-        lines.push(match &waiting[..] {
-            [] => "nothing waits".into(),
-            [one] => format!("a sample of '{}' waits for {awaited}", self.name(one.source)),
-            [first, ..] => {
-                format!(
-                    "{} samples wait, the oldest of '{}', for {awaited}",
-                    waiting.len(),
-                    self.name(first.source)
-                )
-            }
-        });
+        lines.extend(
+            decisions
+                .iter()
+                .filter(|it| Some(**it) != *next)
+                .map(|it| format!("earlier: {}", decision(it))),
+        );
+        let mut line = next.as_ref().map_or("nothing waits".into(), decision);
+        line.extend(awaited.map(|(source, due)| {
+            format!(
+                "; it waits for '{}', and is looked at again within {}",
+                self.name(source),
+                Millis(due.since(self.state.clock.now()).0.next_multiple_of(1000))
+            )
+        }));
+        lines.push(line);
+        lines.extend((waiting.len() > 1).then(|| format!("{} samples wait in all", waiting.len())));
         lines
     }
 

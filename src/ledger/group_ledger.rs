@@ -26,8 +26,10 @@ use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
+use crate::ledger::reports::decisions::Decisions;
 use crate::ledger::reports::missed::ListedMisses;
 use crate::ledger::reports::survey::Survey;
+use crate::ledger::rule::reason::Reason;
 use crate::ledger::rule::{LedgerRole, Rule, TrackedSince, Waits};
 use crate::ledger::state::counters::Counters;
 use crate::ledger::state::counts::SampleCounts;
@@ -278,6 +280,7 @@ pub struct GroupLedger {
     orphans: Vec<Orphan>,
     /// Statistics for operators about each source's series and targets.
     survey: Survey,
+    decisions: Decisions,
     /// Samples that were lost since the last call of `take_missed`.
     missed: ListedMisses,
     /// The `up` samples of the last request, by index, whose targets need a name for reports.
@@ -310,6 +313,7 @@ impl GroupLedger {
             beginning: Beginning::Settled,
             is_assuming: false,
             room: Room::Enough,
+            decisions: Decisions::default(),
             keeps_ended_series: true,
             is_closing: false,
             recent_peak_sources: (0, Millis(0)),
@@ -457,6 +461,7 @@ impl GroupLedger {
             if !self.rule(index, stored).is_covered(link) || self.is_due(link, stored) {
                 return;
             }
+            self.decisions.note(&self.table[index], || (self.held.stamp(link), Reason::Covered));
             self.on_covered(link, now);
         }
     }
@@ -542,6 +547,7 @@ impl GroupLedger {
             self.next_comparison =
                 now.after(Millis(1_000).times(self.targets.seconds_between_passes()));
             self.compare_targets();
+            self.decisions.forget_old(now);
         }
         if self.refused > 0 && self.role == LedgerRole::Leads {
             self.forget_abandoned(now);

@@ -14,6 +14,9 @@ use crate::ledger::state::sources::RankedSource;
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
+#[path = "reason_tests.rs"]
+mod reasons;
+
 const A: SourceId = SourceId(1);
 const B: SourceId = SourceId(2);
 const UP: u128 = 1;
@@ -52,6 +55,8 @@ struct Pair {
     stored: Vec<(Sample, Millis)>,
     /// The number of `a`'s requests that did not go whole and at once.
     split: usize,
+    /// The endpoints answer 5xx to a request with a sample of this time.
+    refused: Option<UnixMillis>,
 }
 
 impl Pair {
@@ -64,8 +69,14 @@ impl Pair {
             uses_fast_path: true,
         };
         let (bodies, stored) = Default::default();
-        let mut pair =
-            Pair { ledger: GroupLedger::new(settings), now: Millis(0), bodies, stored, split: 0 };
+        let mut pair = Pair {
+            ledger: GroupLedger::new(settings),
+            now: Millis(0),
+            bodies,
+            stored,
+            split: 0,
+            refused: None,
+        };
         let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
         pair.ledger.on_election(&[A, B].map(source));
         pair
@@ -117,6 +128,9 @@ impl Pair {
 
     fn store(&mut self, batch: Batch) {
         let samples = batch.places.iter().map(|it| self.bodies[&batch.request][*it as usize]);
+        if samples.clone().any(|it| Some(it.time) == self.refused) {
+            return self.ledger.on_answer(batch, Answer::Failed { retry_after: None }, self.now);
+        }
         self.stored.extend(samples.map(|it| (it, self.now)));
         self.ledger.on_answer(batch, Answer::Stored, self.now);
     }

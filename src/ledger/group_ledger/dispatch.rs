@@ -3,6 +3,7 @@
 use super::{Answer, Batch, GroupLedger, LimitKind, Push, minute_of};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
+use crate::ledger::rule::reason::Reason;
 use crate::ledger::rule::{LedgerRole, Next, Rule};
 use crate::ledger::state::gaps::GapKind;
 use crate::ledger::state::held::{
@@ -146,10 +147,10 @@ impl GroupLedger {
         chain.find(|it| lane == Lane::Late || !self.is_late(*it)).unwrap_or(Link::NONE)
     }
 
-    /// Decides about the held samples of a series from `first` on: a retry goes first, and otherwise
-    /// the rule chooses. The promoted source's deadlines overrule both.
-    fn next(&mut self, index: SeriesIndex, (first, stored): (Link, Stored), now: Millis) -> Next {
+    /// Decides about the held samples of a series from `first` on, in five stages. It changes nothing.
+    fn next(&self, index: SeriesIndex, (first, stored): (Link, Stored), now: Millis) -> Next {
         let Some(first) = first.some() else { return Next::Nothing };
+        // 1. The promoted source overtakes what has held it up for too long.
         let overtaker = self.overtaker(index, first, now);
         let is_last_call = overtaker.is_some_and(|it| {
             let request = &self.held[it.request];
@@ -157,33 +158,74 @@ impl GroupLedger {
                 && self.waits().is_last_call(request, &self.sources[request.source], now)
         });
         if let Some(link) = overtaker.filter(|_| !is_last_call) {
-            if link != first {
-                self.held[link].turn = Turn::Overtaking;
-            }
-            return Next::Goes(link, self.rule(index, stored).packed_interval(link));
+            return Next::Goes(
+                link,
+                self.rule(index, stored).packed_interval(link),
+                if link == first { Reason::WaitEnded } else { Reason::Overtakes },
+            );
         }
+        // 2. A retry keeps its place.
         if let Some(link) = self.first_refused(index, first) {
             let due = self.retry_due(link);
-            self.held[link.request].awaits_retry |=
-                (now.after(Millis(1))..Millis(u64::MAX)).contains(&due);
             return match now < due {
-                true => Next::Waits { link, awaited: None, due },
-                false => Next::Goes(link, self.held[link].interval),
+                true => Next::Waits { link, awaited: None, due, reason: Reason::AwaitsRetry },
+                false => Next::Goes(link, self.held[link].interval, Reason::Retry),
             };
         }
+        // 3. The rule chooses.
         let mut next = self.rule(index, stored).next(first, now);
-        if let Next::Waits { link, awaited, due } = next {
-            next = match overtaker.map(|_| now).or_else(|| self.early_end(index, first, now)) {
-                Some(end) if now >= end => {
-                    awaited.into_iter().for_each(|(source, _)| self.leave_behind(source));
-                    Rule { is_hurried: true, ..self.rule(index, stored) }.next(first, now)
-                }
-                end => Next::Waits { link, awaited, due: end.map_or(due, |it| it.min(due)) },
-            };
+        // 4. A wait that holds the promoted source up ends early, and the rule is then asked again.
+        if let Next::Waits { due, reason, .. } = &mut next
+            && let Some(end) = overtaker.map(|_| now).or_else(|| self.early_end(index, first, now))
+        {
+            *due = end.min(*due);
+            if now >= end {
+                *reason = Reason::WaitEnded;
+                return next;
+            }
         }
-        let overruling = self.overruling((first, stored), next);
-        overruling
-            .map_or(next, |link| Next::Goes(link, self.rule(index, stored).packed_interval(link)))
+        // 5. No sample of the promoted source is passed over without a replacement.
+        self.overruled(index, (first, stored), next)
+    }
+
+    fn overruled(&self, index: SeriesIndex, (first, stored): (Link, Stored), next: Next) -> Next {
+        let goes = |link| {
+            Next::Goes(link, self.rule(index, stored).packed_interval(link), Reason::NotReplaced)
+        };
+        self.overruling((first, stored), next).map_or(next, goes)
+    }
+
+    /// Returns the decision that the next look at a series would make.
+    pub(super) fn next_in_series(&self, index: SeriesIndex, now: Millis) -> Next {
+        let first = self.first_in(index, Lane::InOrder).some().unwrap_or(self.table[index].held);
+        self.next(index, (first, self.table[index].stored()), now)
+    }
+
+    /// Makes the next decision, and notes what follows from it for samples, requests and sources.
+    fn take_next(
+        &mut self,
+        index: SeriesIndex,
+        (first, stored): (Link, Stored),
+        now: Millis,
+    ) -> Next {
+        let mut next = self.next(index, (first, stored), now);
+        match next {
+            Next::Goes(link, _, Reason::Overtakes) => self.held[link].turn = Turn::Overtaking,
+            Next::Waits { link, due, reason: Reason::AwaitsRetry, .. } => {
+                self.held[link.request].awaits_retry |= due < Millis(u64::MAX)
+            }
+            Next::Waits { awaited, reason: Reason::WaitEnded, .. } => {
+                awaited.into_iter().for_each(|(source, _)| self.leave_behind(source));
+                let hurried =
+                    Rule { is_hurried: true, ..self.rule(index, stored) }.next(first, now);
+                next = self.overruled(index, (first, stored), hurried);
+            }
+            _ => {}
+        }
+        if let Some((link, reason)) = next.subject() {
+            self.decisions.note(&self.table[index], || (self.held.stamp(link), reason));
+        }
+        next
     }
 
     /// Advances a series. Samples that may be sent join `batch` if they belong to its request;
@@ -206,12 +248,12 @@ impl GroupLedger {
         let (mut first, mut stored) = (self.first_in(index, lane), self.table[index].stored());
         let (mut goes, mut overtakes) = (false, false);
         loop {
-            match (self.next(index, (first, stored), now), &mut batch) {
+            match (self.take_next(index, (first, stored), now), &mut batch) {
                 (Next::Nothing, _) => break,
-                (Next::Goes(link, _), _) if lane == Lane::Late && goes && !self.is_late(link) => {
+                (Next::Goes(link, ..), _) if lane == Lane::Late && goes && !self.is_late(link) => {
                     break;
                 }
-                (Next::Goes(link, interval), Some((request, places)))
+                (Next::Goes(link, interval, _), Some((request, places)))
                     if link.request == *request =>
                 {
                     overtakes |= self.held[link].turn == Turn::Overtaking;
@@ -230,7 +272,7 @@ impl GroupLedger {
                     self.probe.take_if(|it| *it == index);
                     goes = true;
                 }
-                (Next::Goes(link, _), _) => {
+                (Next::Goes(link, ..), _) => {
                     if self.held[link].turn == Turn::Overtaking {
                         self.held[link].turn = Turn::InOrder;
                     }
@@ -238,7 +280,7 @@ impl GroupLedger {
                 }
                 // The rule skips this sample on the assumption that the batch will be stored. The
                 // storage may refuse the batch, so keep the sample, and go on to the next one.
-                (Next::Passed { link, ends }, _) if goes => {
+                (Next::Passed { link, ends, .. }, _) if goes => {
                     let rule = self.rule(index, stored);
                     if ends.is_some()
                         || self.held.chain(first).find(|it| !rule.is_covered(*it)) != Some(link)
@@ -247,7 +289,7 @@ impl GroupLedger {
                     }
                     (first, self.held[link].is_passed_over) = (self.held[link].next, true);
                 }
-                (Next::Passed { link, ends }, _) => {
+                (Next::Passed { link, ends, .. }, _) => {
                     self.on_passed(link, ends);
                     if ends.is_some() {
                         // Nothing may overtake the marker until the caller has written it.
@@ -256,7 +298,7 @@ impl GroupLedger {
                     self.drop_covered(index, now);
                     first = self.first_in(index, lane);
                 }
-                (Next::Waits { link, awaited, due }, _) => {
+                (Next::Waits { link, awaited, due, .. }, _) => {
                     break self.held[link.request].on_waiting(awaited, due);
                 }
             }

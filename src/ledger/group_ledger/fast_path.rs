@@ -178,7 +178,7 @@ impl GroupLedger {
             return false;
         }
         match self.rule(index, series.stored()).next_on_fast_path(link, fast_path, now) {
-            Some(Next::Goes(_, interval)) => {
+            Some(Next::Goes(_, interval, _)) => {
                 self.held[series.held].is_passed_over |= series.held != link;
                 self.table[index].flight.set_in_flight();
                 (self.held[link].state, self.held[link].interval) = (State::InFlight, interval);

@@ -8,10 +8,11 @@ use crate::election::source::SourceId;
 use crate::ledger::reports::missed::ListedMisses;
 use crate::ledger::reports::refused::RetriedRequest;
 use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
+use crate::ledger::rule::reason::Reason;
 use crate::ledger::rule::{LedgerRole, Next};
 use crate::ledger::state::flow::{EndpointHealth, Hindrance, PromotedFlow};
 use crate::ledger::state::held::{Custody, HeldRequest, State};
-use crate::ledger::state::series::{SendState, Stamp};
+use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::Slot;
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::series::SeriesId;
@@ -33,18 +34,12 @@ pub struct SeriesFacts {
     pub stored: Option<SampleFacts>,
     /// The unsettled samples, oldest first.
     pub waiting: Vec<SampleFacts>,
-    pub awaited: Awaited,
-}
-
-/// Identifies what the oldest held sample of a series is waiting for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Awaited {
-    Nobody,
-    Endpoints,
-    /// The node that leads the group.
-    Leader,
-    /// This source, until this time at most.
-    Source(SourceId, Millis),
+    /// What happens next to one of them.
+    pub next: Option<(SampleFacts, Reason)>,
+    /// The source that it waits for, and when it is looked at again.
+    pub awaited: Option<(SourceId, Millis)>,
+    /// The last decisions since [`GroupLedger::watch`], oldest first.
+    pub decisions: Vec<(SampleFacts, Reason)>,
 }
 
 impl GroupLedger {
@@ -179,6 +174,13 @@ impl GroupLedger {
             && request.retry.has_failed()
     }
 
+    /// Notes the decisions about a series from now on.
+    pub fn watch(&mut self, id: SeriesId, now: Millis) {
+        if let Some(index) = self.table.find(id) {
+            self.decisions.watch(&self.table[index], now);
+        }
+    }
+
     /// Describes the state of a series for an operator. Returns `None` for a series that no source
     /// has sent in the last minutes.
     pub fn explain(&self, id: SeriesId, now: Millis) -> Option<SeriesFacts> {
@@ -189,19 +191,20 @@ impl GroupLedger {
             time: UnixMillis(it.time()),
             is_marker: it.is_marker(),
         };
-        let rule = self.rule(index, series.stored());
-        let awaited = match series.held.some() {
-            None => Awaited::Nobody,
-            Some(_) if self.role == LedgerRole::Follows => Awaited::Leader,
-            Some(_) if series.flight != SendState::IDLE => Awaited::Endpoints,
-            Some(first) => match rule.next(first, now) {
-                Next::Waits { awaited: Some((source, _)), due, .. } => {
-                    Awaited::Source(self.sources[source].id, due)
-                }
-                Next::Goes(..) => Awaited::Endpoints,
-                Next::Waits { .. } | Next::Passed { .. } | Next::Nothing => Awaited::Nobody,
-            },
+        let waits = |link, reason| Next::Waits { link, awaited: None, due: now, reason };
+        let next = match series.held.some() {
+            None => Next::Nothing,
+            Some(first) if self.role == LedgerRole::Follows => waits(first, Reason::AwaitsLeader),
+            Some(first) if series.flight.is_in_flight() => waits(first, Reason::AwaitsAnswer),
+            Some(_) => self.next_in_series(index, now),
         };
+        let awaited = match next {
+            Next::Waits { awaited: Some((source, _)), due, .. } if now < due => {
+                Some((self.sources[source].id, due))
+            }
+            _ => None,
+        };
+        let next = next.subject().or(series.held.some().map(|it| (it, Reason::Covered)));
         Some(SeriesFacts {
             interval_ms: series
                 .estimator
@@ -212,6 +215,12 @@ impl GroupLedger {
             stored: series.stored().newest.map(facts),
             waiting: self.held.chain(series.held).map(|it| facts(self.held.stamp(it))).collect(),
             awaited,
+            next: next.map(|(link, reason)| (facts(self.held.stamp(link)), reason)),
+            decisions: self
+                .decisions
+                .of(series)
+                .map(|(it, reason)| (facts(*it), *reason))
+                .collect(),
         })
     }
 }

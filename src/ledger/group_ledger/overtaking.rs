@@ -122,7 +122,7 @@ impl GroupLedger {
         let is_own = |it: &Link| self.held[it.request].source == promoted;
         let mut chain = self.held.chain(first);
         match next {
-            Next::Goes(link, _) => chain
+            Next::Goes(link, ..) => chain
                 .take_while(|it| *it != link)
                 .find(|it| self.is_due(*it, stored) && !self.is_replaced(*it, link, stored)),
             Next::Passed { link, .. } => Some(link).filter(|it| self.is_due(*it, stored)),

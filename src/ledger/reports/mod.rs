@@ -1,5 +1,6 @@
 //! Counts, losses, targets and the timeline, for operators. No decision about a sample depends on them.
 
+pub mod decisions;
 pub mod largest_targets;
 pub mod missed;
 pub mod refused;

@@ -4,6 +4,7 @@
 use super::rounds::RelativeRound;
 use super::{Next, Rule};
 use crate::base::time::Millis;
+use crate::ledger::rule::reason::Reason;
 use crate::ledger::state::held::{HeldSample, State};
 use crate::ledger::state::intervals::PackedInterval;
 use crate::ledger::state::link::Link;
@@ -82,7 +83,7 @@ impl Rule<'_> {
             };
             let goes = (link == first || beats_standby())
                 && (round == RelativeRound::Next || !self.leaves_gap(link, interval));
-            return goes.then_some(Next::Goes(link, packed));
+            return goes.then_some(Next::Goes(link, packed, Reason::Preferred));
         }
         let watermark = self.watermark(
             link,
@@ -95,6 +96,11 @@ impl Rule<'_> {
             && self.series.newest_of(fast_path.promoted).is_some_and(|it| it.time() == stored)
             && !self.sources[fast_path.promoted].has_passed(watermark)
             && now < due;
-        waits.then_some(Next::Waits { link, awaited: Some((fast_path.promoted, watermark)), due })
+        waits.then_some(Next::Waits {
+            link,
+            awaited: Some((fast_path.promoted, watermark)),
+            due,
+            reason: Reason::AwaitsRound,
+        })
     }
 }

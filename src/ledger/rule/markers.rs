@@ -4,8 +4,9 @@
 //! source continues the series.
 
 use super::rounds::RelativeRound;
-use super::{Next, Rule};
+use super::{Next, Rule, Verdict};
 use crate::base::time::Millis;
+use crate::ledger::rule::reason::Reason;
 use crate::ledger::state::link::Link;
 use crate::ledger::state::scrapes::Presence;
 use crate::ledger::state::series::Stamp;
@@ -62,14 +63,24 @@ impl Rule<'_> {
     }
 
     /// Lets a stale marker wait for the `up` of its own scrape, unless it would be sent either way.
-    pub(super) fn next_by_own_scrape(&self, link: Link, now: Millis) -> Option<Next> {
-        let (marker, passed) = (self.held.stamp(link), Next::Passed { link, ends: None });
-        let Presence::Unknown(own, until) = self.marker_scrape_presence(link, marker) else {
-            return None;
+    /// Then the verdict `so_far` stands.
+    pub(super) fn next_by_own_scrape(&self, link: Link, so_far: Verdict, now: Millis) -> Verdict {
+        let Presence::Unknown(own, until) =
+            self.marker_scrape_presence(link, self.held.stamp(link))
+        else {
+            return so_far;
         };
         let is_overruled = self.has_value_after(link, |_| true);
-        (is_overruled || self.better_sources(link).next().is_none()).then_some(())?;
-        self.waits_for_scrapes(link, (own, until), now).or(is_overruled.then_some(passed))
+        if !is_overruled && self.better_sources(link).next().is_some() {
+            return so_far;
+        }
+        match self.waits_for_scrapes((link, Reason::AwaitsScrapes), (own, until), now) {
+            Some(waits) => Verdict::Decides(waits),
+            None if is_overruled => {
+                Verdict::Decides(Next::Passed { link, ends: None, reason: Reason::NeedlessMarker })
+            }
+            None => so_far,
+        }
     }
 
     /// Returns whether a stale marker in the series of `link` comes from a good scrape.

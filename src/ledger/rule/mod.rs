@@ -10,6 +10,8 @@
 //! | May a source still deliver a better or an earlier sample? | is held | [`waits`] |
 //! | Is it a standby's? | follows the table below | `scrapes.rs` |
 //!
+//! Each outcome has a [`Reason`].
+//!
 //! Rounds alone would store a standby's sample wherever the promoted source has none, even where
 //! the series is absent on purpose. So the manual's table asks what the *better* (higher-ranked)
 //! source has [scraped](crate::ledger::state::scrapes). Its rows are in the functions of this file:
@@ -31,19 +33,23 @@
 pub mod fast_path;
 mod late;
 mod markers;
+pub mod reason;
 pub mod rounds;
 mod scrapes;
 pub mod waits;
 
+use self::Verdict::{Abstains, Allows, Decides};
+
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::Millis;
+use crate::ledger::rule::reason::Reason;
 use crate::ledger::state::gaps::Gaps;
 use crate::ledger::state::held::{HeldRequests, HeldSample};
 use crate::ledger::state::intervals::PackedInterval;
 use crate::ledger::state::link::Link;
 use crate::ledger::state::outage::Outage;
 use crate::ledger::state::pairing::StandbyOnly;
-use crate::ledger::state::scrapes::{Presence, ScrapeLog};
+use crate::ledger::state::scrapes::{Presence, ScrapeLog, Scrapes};
 use crate::ledger::state::series::{Series, Stamp, Stored};
 use crate::ledger::state::sources::{Pairing, Slot, Sources, required_watermark};
 use crate::ledger::state::targets::Targets;
@@ -82,12 +88,13 @@ pub enum LedgerRole {
 pub enum Next {
     Nothing,
     /// Send this sample. Carries the interval that was used to choose it.
-    Goes(Link, PackedInterval),
+    Goes(Link, PackedInterval, Reason),
     /// Skip this sample: a better source's good scrape of the round lacks the series.
     Passed {
         link: Link,
         /// The series is still active in the storage, and needs a stale marker with this timestamp.
         ends: Option<i64>,
+        reason: Reason,
     },
     /// Hold this sample until `due`, or until the awaited source has passed the given watermark. A
     /// new sample may change the decision.
@@ -95,7 +102,30 @@ pub enum Next {
         link: Link,
         awaited: Option<(Slot, i64)>,
         due: Millis,
+        reason: Reason,
     },
+}
+
+/// The answer to one of the rule's questions about a sample.
+#[derive(Clone, Copy, Debug)]
+enum Verdict {
+    /// The question does not concern this sample.
+    Abstains,
+    /// The sample is sent, unless another question decides otherwise.
+    Allows(Reason),
+    Decides(Next),
+}
+
+impl Next {
+    /// Returns the sample that the decision is about, and the reason.
+    pub fn subject(self) -> Option<(Link, Reason)> {
+        match self {
+            Next::Nothing => None,
+            Next::Goes(link, _, reason)
+            | Next::Passed { link, reason, .. }
+            | Next::Waits { link, reason, .. } => Some((link, reason)),
+        }
+    }
 }
 
 /// One series, with all the other state that the rule reads to decide about it.
@@ -157,8 +187,11 @@ impl Rule<'_> {
         let mut needed = self.held.chain(first).skip_while(|link| self.is_covered(*link));
         let Some(oldest) = needed.next() else { return Next::Nothing };
         // A late sample, or a per-replica counter's, waits for nobody.
-        if self.stored.is_past(self.held.stamp(oldest)) || self.owner(oldest).is_some() {
-            return Next::Goes(oldest, self.packed_interval(oldest));
+        let goes = |link, reason| Next::Goes(link, self.packed_interval(oldest), reason);
+        if self.stored.is_past(self.held.stamp(oldest)) {
+            return goes(oldest, Reason::Late);
+        } else if self.owner(oldest).is_some() {
+            return goes(oldest, Reason::OwnCounter);
         }
         let (link, by_rounds) = self.choose(oldest, needed, now);
         let HeldSample { time, kind, .. } = self.held[link];
@@ -169,30 +202,40 @@ impl Rule<'_> {
         };
         let has_promoted = has_reached(time);
         let is_hurried = self.is_hurried && has_reached(self.held[first].time);
-        let holds = |it: &Next| !(is_hurried && matches!(it, Next::Waits { .. }));
-        let next = match by_rounds.filter(holds) {
+        let mut reason = Reason::Preferred;
+        let mut decision = |verdict| {
+            match verdict {
+                Abstains => {}
+                Allows(given) => reason = given,
+                Decides(Next::Waits { .. }) if is_hurried => reason = Reason::WaitEnded,
+                Decides(next) => return Some(next),
+            }
+            None
+        };
+        let next = match decision(by_rounds.map_or(Abstains, Decides)) {
             Some(waits) if !has_promoted && kind != Kind::StaleMarker => Some(waits),
             // Once the promoted source has reached this time, the scrapes are checked first. They
             // may discard the sample, so that the promoted source's samples don't wait behind it.
-            waits => self.next_by_scrapes(link, now).filter(holds).or(waits),
+            waits => decision(self.next_by_scrapes(link, now)).or(waits),
         };
-        next.or_else(|| self.next_by_targets((first, link), now).filter(holds))
-            .unwrap_or(Next::Goes(link, self.packed_interval(oldest)))
+        let next = next.or_else(|| decision(self.next_by_targets((first, link), now)));
+        next.unwrap_or_else(|| goes(link, reason))
     }
 
-    /// Checks a chosen sample against the better sources' scrapes. `None` means that it may be
-    /// sent: no better source has scraped its round, or one has lost the sample in transit.
-    fn next_by_scrapes(&self, link: Link, now: Millis) -> Option<Next> {
-        let (sample, passed) = (self.held.stamp(link), Next::Passed { link, ends: None });
+    /// Checks a chosen sample against the better sources' scrapes.
+    fn next_by_scrapes(&self, link: Link, now: Millis) -> Verdict {
+        let (sample, passed) =
+            (self.held.stamp(link), |reason| Decides(Next::Passed { link, ends: None, reason }));
         if self.held[link.request].is_own {
-            return None;
+            return Allows(Reason::OwnMarker);
         }
         if sample.is_marker()
             && self.stored.newest.is_none()
             && self.better_sources(link).next().is_some()
         {
-            return Some(passed);
+            return passed(Reason::NeedlessMarker);
         }
+        let mut verdict = Abstains;
         for better in self.better_sources(link) {
             let next = self.next_sample_of(better, link);
             // If the better source sends the series before and after a gap, the sample was lost in
@@ -201,47 +244,57 @@ impl Rule<'_> {
                 && !self.has_own_timestamps(link)
                 && self.should_have_delivered(better, link, None)
             {
+                verdict = Allows(Reason::LostInTransit);
                 break;
             }
             match self.presence(link, better, next) {
                 // It has failed or skipped the scrape, was away, or was denied: filled in.
-                Presence::Missed => {}
+                Presence::Missed => verdict = Allows(Reason::Missed),
                 Presence::Scraped { resumed } => {
-                    match self.next_in_scraped_round(link, (better, next), resumed, now) {
-                        Some(next) => return Some(next),
-                        None => break,
-                    }
+                    verdict = self.next_in_scraped_round(link, (better, next), resumed, now);
+                    break;
                 }
                 Presence::Unknown(..) if self.has_ended_in_round(link, better) => {
-                    return Some(passed);
+                    return passed(Reason::Absent);
                 }
                 Presence::Unknown(source, until) => {
-                    if let Some(waits) = self.waits_for_scrapes(link, (source, until), now) {
-                        return Some(waits);
+                    match self.waits_for_scrapes(
+                        (link, Reason::AwaitsScrapes),
+                        (source, until),
+                        now,
+                    ) {
+                        Some(waits) => return Decides(waits),
+                        None => verdict = Allows(Reason::WaitEnded),
                     }
                 }
             }
         }
-        sample.is_marker().then(|| self.next_by_own_scrape(link, now)).flatten()
+        match verdict {
+            Abstains | Allows(_) if sample.is_marker() => {
+                self.next_by_own_scrape(link, verdict, now)
+            }
+            verdict => verdict,
+        }
     }
 
     /// Decides about a sample in a round that a better source has scraped successfully. `next` is
-    /// that source's next sample of the series. `None`: the sample may be sent.
+    /// that source's next sample of the series.
     fn next_in_scraped_round(
         &self,
         link: Link,
         (better, next): (Slot, Option<Stamp>),
         resumed: Option<i64>,
         now: Millis,
-    ) -> Option<Next> {
-        let (sample, passed) = (self.held.stamp(link), |ends| Next::Passed { link, ends });
+    ) -> Verdict {
+        let (sample, passed) =
+            (self.held.stamp(link), |ends, reason| Next::Passed { link, ends, reason });
         let open = self.continued_value(link, better);
         match next.filter(|it| it.time() <= self.replaceable_until(link)) {
-            Some(next) if next.is_marker() => return Some(passed(None)),
+            Some(next) if next.is_marker() => return Decides(passed(None, Reason::Absent)),
             // `better` was preferred at the sample's time, but now ranks lower, and this sample was
             // chosen over `next` for the round. So send it.
             Some(_) if self.sources[better].rank > self.sources[sample.source()].rank => {
-                return None;
+                return Allows(Reason::Preferred);
             }
             Some(_) | None => {}
         }
@@ -254,7 +307,11 @@ impl Rule<'_> {
             let ends = open.and_then(|stored| self.orphan_marker_time(link, stored, resumed));
             let goes = open.is_some() && (is_taken_up || sample.is_marker() && ends.is_none());
             let waits = self.waits_for_restart(link, better, next, now);
-            return (!goes).then(|| waits.unwrap_or(passed(ends)));
+            return if goes {
+                Allows(Reason::Continued)
+            } else {
+                Decides(waits.unwrap_or(passed(ends, Reason::Absent)))
+            };
         }
         // It has sent the series before without ending it, and so owes it: filled in.
         let is_taken_over = open.is_some_and(|it| it.source() == sample.source());
@@ -264,18 +321,22 @@ impl Rule<'_> {
                 || is_taken_over
                 || self.has_two_values_before(link, next)
         };
-        waits.flatten().or_else(|| (!is_missed()).then(|| passed(None)))
+        match waits.flatten() {
+            Some(waits) => Decides(waits),
+            None if is_missed() => Allows(Reason::LostInTransit),
+            None => Decides(passed(None, Reason::SeenLater)),
+        }
     }
 
-    /// Decides about a standby's value from a target that the promoted source does not have, while
-    /// that scrapes others. `None`: it may be sent. `first` begins the held samples.
-    fn next_by_targets(&self, (first, link): (Link, Link), now: Millis) -> Option<Next> {
+    /// Finds out whether a standby's value is from a target that the promoted source does not have, while that scrapes
+    /// others. Returns the promoted source, and the target's scrapes.
+    fn target_of_standby_only(&self, link: Link) -> Option<(Slot, &Scrapes, StandbyOnly)> {
         let (HeldSample { time, scope, kind, .. }, own) =
             (self.held[link], self.held[link.request].source);
         let promoted = self.better_sources(link).next().filter(|_| kind != Kind::StaleMarker)?;
-        let Pairing { paired_at, differed_at, compared_until } = self.sources[own].pairing;
-        (paired_at? >= time.saturating_sub(self.waits.window_ms())).then_some(())?;
-        let (up, StandbyOnly { since, until, is_over, is_dropped, interval }) =
+        (self.sources[own].pairing.paired_at? >= time.saturating_sub(self.waits.window_ms()))
+            .then_some(())?;
+        let (up, only @ StandbyOnly { since, is_dropped, interval, .. }) =
             self.targets.ups(scope).find_map(|up| {
                 Some((up, StandbyOnly::find(up, self.sources, [own, promoted], time)?))
             })?;
@@ -287,8 +348,21 @@ impl Rule<'_> {
             false if is_back => return None,
             false => since.max(self.targets.running_since(promoted, time, interval)?),
         };
+        Some((promoted, up, StandbyOnly { since, ..only }))
+    }
+
+    /// Decides about such a value. `first` begins the held samples.
+    fn next_by_targets(&self, (first, link): (Link, Link), now: Millis) -> Verdict {
+        let Some((promoted, up, StandbyOnly { since, until, is_over, is_dropped, interval })) =
+            self.target_of_standby_only(link)
+        else {
+            return Abstains;
+        };
+        let (HeldSample { time, kind, .. }, own) =
+            (self.held[link], self.held[link.request].source);
+        let Pairing { differed_at, compared_until, .. } = self.sources[own].pairing;
         let fill = self.stored.newest.filter(|it| !it.is_marker() && it.source() != promoted);
-        let passed = Next::Passed { link, ends: fill.map(|_| time) };
+        let (ends, sent) = (fill.map(|_| time), Allows(Reason::OnlyTarget));
         let has_failed = |log: &ScrapeLog| {
             self.series.estimator.is_scraped()
                 && time <= log.newest().0
@@ -298,24 +372,31 @@ impl Rule<'_> {
         if kind == Kind::Down || up.log(own).is_some_and(has_failed) {
             // A source that has just started takes a round to scrape all of its targets.
             let is_lacked = is_dropped || time - since >= interval.ms;
-            return Some(if is_lacked { passed } else { Next::Passed { link, ends: None } });
+            return Decides(Next::Passed {
+                link,
+                ends: ends.filter(|_| is_lacked),
+                reason: Reason::FailedTarget,
+            });
         }
         if until - since >= self.waits.window_ms() {
-            return None;
+            return sent;
         }
         let waits = self.waits_for_targets(link, interval, now);
         if differed_at < Some(since) {
             // The target that has replaced this one is scraped up to a round later.
             let is_known =
                 compared_until > Some(required_watermark(since + interval.ms, interval.ms));
-            return waits.filter(|_| !is_known);
+            return waits.filter(|_| !is_known).map_or(sent, Decides);
         } else if is_over || !self.sources[own].is_live {
-            return Some(passed);
+            return Decides(Next::Passed { link, ends, reason: Reason::ReplacedTarget });
         }
         // Until its marker is stored, queries see the old target beside the new one.
         let mut held = self.held.chain(first).take(SEARCHED_MAX);
         let next = held.find(|it| self.held[it.request].source == promoted);
         let marker = next.filter(|it| self.held[*it].kind == Kind::StaleMarker);
-        marker.map(|it| Next::Goes(it, self.packed_interval(it))).or(waits)
+        marker
+            .map(|it| Next::Goes(it, self.packed_interval(it), Reason::EndsOldTarget))
+            .or(waits)
+            .map_or(sent, Decides)
     }
 }

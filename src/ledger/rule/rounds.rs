@@ -15,6 +15,7 @@
 
 use super::{Next, Rule};
 use crate::base::time::Millis;
+use crate::ledger::rule::reason::Reason;
 use crate::ledger::state::held::HeldSample;
 use crate::ledger::state::intervals::{Interval, PackedInterval};
 use crate::ledger::state::link::Link;
@@ -68,7 +69,13 @@ impl Rule<'_> {
                 (best, self.awaited_by_value(best, end, interval, now))
             }
         };
-        let waits = awaited.map(|(awaited, due)| Next::Waits { link, awaited: Some(awaited), due });
+        let reason = if self.held[link].kind == Kind::StaleMarker {
+            Reason::AwaitsValue
+        } else {
+            Reason::AwaitsRound
+        };
+        let waits =
+            awaited.map(|(awaited, due)| Next::Waits { link, awaited: Some(awaited), due, reason });
         (link, waits.or_else(|| self.waits_for_interval(link, interval, now)))
     }
 

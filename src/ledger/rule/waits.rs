@@ -25,6 +25,7 @@
 use super::{Next, Rule, Waits};
 use crate::base::limits::SENDER_RETRIES_WITHIN;
 use crate::base::time::Millis;
+use crate::ledger::rule::reason::Reason;
 use crate::ledger::state::absence::Absence;
 use crate::ledger::state::held::{HeldRequest, SHORT_CHAIN_MAX};
 use crate::ledger::state::intervals::Interval;
@@ -253,7 +254,12 @@ impl Rule<'_> {
         let (own, due) = (self.held[link.request].source, self.due(link, interval));
         let stored = self.stored.newest.filter(|_| interval.is_none())?.source();
         let may_tell = self.sources[own].is_live || self.sources[stored].is_live;
-        (stored != own && may_tell && now < due).then_some(Next::Waits { link, awaited: None, due })
+        (stored != own && may_tell && now < due).then_some(Next::Waits {
+            link,
+            awaited: None,
+            due,
+            reason: Reason::AwaitsInterval,
+        })
     }
 
     /// Waits until it is clear that a better source has not restarted and lost the series along
@@ -268,7 +274,7 @@ impl Rule<'_> {
         let (interval, time) = (self.interval(link), self.held[link].time);
         let until = time + interval.map_or(0, Interval::half);
         if next.is_none() {
-            return self.waits_for_scrapes(link, (better, until), now);
+            return self.waits_for_scrapes((link, Reason::AwaitsScrapes), (better, until), now);
         }
         let oldest = self.sources[better]
             .retries
@@ -276,7 +282,7 @@ impl Rule<'_> {
             .filter(|it| *it <= until && !self.is_preferred_authoritative(link))?;
         let (awaited, due) =
             self.wait_unless_passed(link, (better, oldest), self.due(link, interval), now)?;
-        Some(Next::Waits { link, awaited: Some(awaited), due })
+        Some(Next::Waits { link, awaited: Some(awaited), due, reason: Reason::AwaitsScrapes })
     }
 
     /// Waits for a better source's missing sample, or for its stale marker, which arrives two
@@ -284,21 +290,27 @@ impl Rule<'_> {
     pub(super) fn waits_for_owed(&self, link: Link, better: Slot, now: Millis) -> Option<Next> {
         let (time, interval) = (self.held[link].time, self.interval(link));
         let interval_ms = interval.map_or(0, |it| it.ms);
-        self.waits_for_scrapes(link, (better, time + 2 * interval_ms), now).or_else(|| {
-            // A rule with a `query_offset` sends old timestamps, so the source's other samples do
-            // not show how far the rule has come. Wait for one more evaluation.
-            let may_have_offset = !self.series.estimator.is_scraped()
-                && !self.sources[better].backlog.is_backlog(time);
-            let span = Millis(required_watermark(interval_ms, interval_ms).unsigned_abs());
-            let due = self.waits.after(&self.held[link.request], span);
-            (may_have_offset && now < due).then_some(Next::Waits { link, awaited: None, due })
-        })
+        self.waits_for_scrapes((link, Reason::AwaitsOwed), (better, time + 2 * interval_ms), now)
+            .or_else(|| {
+                // A rule with a `query_offset` sends old timestamps, so the source's other samples do
+                // not show how far the rule has come. Wait for one more evaluation.
+                let may_have_offset = !self.series.estimator.is_scraped()
+                    && !self.sources[better].backlog.is_backlog(time);
+                let span = Millis(required_watermark(interval_ms, interval_ms).unsigned_abs());
+                let due = self.waits.after(&self.held[link.request], span);
+                (may_have_offset && now < due).then_some(Next::Waits {
+                    link,
+                    awaited: None,
+                    due,
+                    reason: Reason::AwaitsOwed,
+                })
+            })
     }
 
     /// Waits until all remote-write shards of a source have passed `until`.
     pub(super) fn waits_for_scrapes(
         &self,
-        link: Link,
+        (link, reason): (Link, Reason),
         (slot, until): (Slot, i64),
         now: Millis,
     ) -> Option<Next> {
@@ -308,7 +320,7 @@ impl Rule<'_> {
         let watermark = self.watermark(link, slot, required_watermark);
         if source.has_passed(watermark) {
             let due = source.all_shards_due(watermark).filter(|due| now < *due)?;
-            return Some(Next::Waits { link, awaited: None, due });
+            return Some(Next::Waits { link, awaited: None, due, reason });
         }
         // With a long scrape interval, the evidence takes more than a window to arrive.
         let rounds = Millis(3 * interval_ms.unsigned_abs());
@@ -327,7 +339,7 @@ impl Rule<'_> {
         let is_urgent = is_promoted(link) || behind.any(|it| is_promoted(it) && is_new_marker(it));
         let recheck = self.waits.recheck(if is_urgent { 0 } else { interval_ms }, now);
         let due = if now < due { recheck } else { end };
-        Some(Next::Waits { link, awaited: Some((slot, watermark)), due })
+        Some(Next::Waits { link, awaited: Some((slot, watermark)), due, reason })
     }
 
     /// Waits for the replicas' targets to be compared, or to agree. Neither wakes a request.
@@ -338,7 +350,12 @@ impl Rule<'_> {
         now: Millis,
     ) -> Option<Next> {
         let due = self.waits.recheck(interval.ms, now);
-        (now < self.due(link, Some(interval))).then_some(Next::Waits { link, awaited: None, due })
+        (now < self.due(link, Some(interval))).then_some(Next::Waits {
+            link,
+            awaited: None,
+            due,
+            reason: Reason::AwaitsTargets,
+        })
     }
 
     /// Adjusts `required_watermark` for the source's old timestamps, so that they delay only

@@ -213,7 +213,7 @@ fn a_target_that_one_replica_lacks_is_named_and_its_series_explained() {
     let ahead = of_targets(&[("h1", 1.0)], start + 7300);
     assert_eq!(clients[1].ask(&request("b", 1, "", &ahead)).status, 204);
     let (code, said) = rig.ctl(&["explain", r#"load{instance="h1"}"#]);
-    assert!(code == Some(0) && said.contains("a sample of 'b' waits for 'a', at most"), "{said}");
+    assert!(code == Some(0) && said.contains("the round before; it waits for 'a'"), "{said}");
     let (code, said) = rig.ctl(&["explain", r#"load{instance=~"h."}"#]);
     assert!(code == Some(2) && said.contains("only = is understood"), "{said}");
 }

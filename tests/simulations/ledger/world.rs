@@ -415,6 +415,15 @@ impl<'p> World<'p> {
             let points = Vec::from_iter(points.iter().map(|it| (it.series, it.time)));
             let room = self.memory.room_for(self.used);
             println!("{}: {} pushes {points:?}, {room:?}: {admission:?}", self.now, tried.replica);
+            for (sample, (series, _)) in samples.iter().zip(points) {
+                self.ledger.watch(sample.series, now);
+                let facts = self.ledger.explain(sample.series, now).into_iter();
+                let reasons = facts.flat_map(|it| it.decisions.into_iter().chain(it.next));
+                println!(
+                    "    series {series}: {:?}",
+                    Vec::from_iter(reasons.map(|(it, reason)| (it.time.0, reason)))
+                );
+            }
         }
         self.on_admission(admission, (tried.replica, Some(tried)), points);
     }

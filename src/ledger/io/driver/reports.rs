@@ -299,7 +299,8 @@ impl LedgerDriver {
     }
 
     /// Describes the state of a series for an operator.
-    pub fn explain(&self, series: SeriesId, now: Millis) -> Option<SeriesFacts> {
+    pub fn explain(&mut self, series: SeriesId, now: Millis) -> Option<SeriesFacts> {
+        self.ledger.watch(series, now);
         self.ledger.explain(series, now)
     }
 }
