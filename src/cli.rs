@@ -3,12 +3,14 @@
 //! [`crate::config`] parses the values. Keeping that out of here lets it report all faults of a
 //! command line at once, not only the first.
 
+mod comparison;
 mod completions;
 mod help;
 mod spelling;
 
 use argh::{ArgsInfo, FromArgs};
 
+pub use self::comparison::{Repair, Verify};
 use crate::base::secret::Secret;
 use spelling::{PlainArgs, advice_on_flag, plain_args};
 
@@ -308,6 +310,7 @@ pub enum Command {
     Status(Status),
     /// Compares a storage with the replicas.
     Verify(Verify),
+    Repair(Repair),
 }
 
 /// Address of a node's admin listener, and the credentials for it.
@@ -466,72 +469,6 @@ impl Completions {
     pub fn script(&self) -> Option<String> {
         completions::script(&self.shell, &Cli::get_args_info())
     }
-}
-
-/// Compare the raw samples of a storage with those of the replicas. Counts the rounds that are missing, doubled, or of
-/// no replica. Exits 0 if there are none, 1 if there are, and 2 if it could not compare.
-#[derive(FromArgs, ArgsInfo, Clone, Debug, Default)]
-#[argh(subcommand, name = "verify")]
-pub struct Verify {
-    /// the storage's URL for queries, without /api/v1/query
-    #[argh(option, arg_name = "url")]
-    pub storage: String,
-
-    /// a replica's URL for queries; repeatable, and all replicas have to be named
-    #[argh(option, arg_name = "url")]
-    pub replica: Vec<String>,
-
-    /// the series, as a selector of PromQL (default up)
-    #[argh(option, long = "match", arg_name = "selector", default = "\"up\".into()")]
-    pub selector: String,
-
-    /// further matchers for the storage alone, such as cluster="eu", if it has other senders' series too
-    #[argh(option, arg_name = "matchers")]
-    pub storage_match: Option<String>,
-
-    /// label that the replicas' own answers have and the storage lacks; repeatable
-    #[argh(option, arg_name = "name")]
-    pub ignore_label: Vec<String>,
-
-    /// begin: a duration ago, a time in RFC 3339, or seconds since 1970 (default an hour before the end)
-    #[argh(option, arg_name = "time")]
-    pub from: Option<String>,
-
-    /// end, written likewise (default 3m, since samples may wait for two minutes)
-    #[argh(option, arg_name = "time")]
-    pub to: Option<String>,
-
-    /// the storage's tenant, sent as X-Scope-OrgID
-    #[argh(option, arg_name = "name")]
-    pub tenant: Option<String>,
-
-    /// further header for the storage, as Name: value; repeatable
-    #[argh(option, arg_name = "header")]
-    pub header: Vec<Secret>,
-
-    /// user name for the storage
-    #[argh(option, arg_name = "name")]
-    pub user: Option<String>,
-
-    /// file with that user's password, or without a user with a bearer token
-    #[argh(option, arg_name = "file")]
-    pub password_file: Option<String>,
-
-    /// user name for the replicas
-    #[argh(option, arg_name = "name")]
-    pub replica_user: Option<String>,
-
-    /// file with that user's password, or without a user with a bearer token
-    #[argh(option, arg_name = "file")]
-    pub replica_password_file: Option<String>,
-
-    /// CA certificates that https URLs are verified with, if not those of the system
-    #[argh(option, arg_name = "file")]
-    pub ca_file: Option<String>,
-
-    /// print the result as JSON
-    #[argh(switch)]
-    pub json: bool,
 }
 
 /// Reasons to exit right after the command line was read.

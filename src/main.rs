@@ -57,6 +57,7 @@ fn main() -> ExitCode {
         Some(Command::Ctl(ref it)) => ctl::ctl(it),
         Some(Command::Status(ref it)) => ctl::status(it),
         Some(Command::Verify(ref it)) => verify::run(it),
+        Some(Command::Repair(ref it)) => verify::repair::run(it),
         Some(Command::Completions(ref it)) => match it.script() {
             Some(script) => print(&script),
             None => fault(&[format!("'{}' is none of bash, fish and zsh", it.shell)]),

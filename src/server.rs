@@ -2,7 +2,7 @@
 
 mod changes;
 mod cluster_setup;
-mod endpoint_registry;
+pub mod endpoint_registry;
 mod failed_starts;
 mod listener_access;
 mod loss_file;

@@ -6,8 +6,6 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
-
 use crate::admin::document;
 use crate::admin::faults::FaultKind;
 use crate::admin::state::describe_group;

@@ -1,8 +1,6 @@
 //! Reports how complete a group's data is, as text and JSON: its last hour, and the targets that a
 //! replica lacks.
 
-use serde_json::{Value, json};
-
 use crate::admin::document;
 use crate::admin::state::{describe_group, source_name};
 use crate::base::time::UnixMillis;

@@ -195,6 +195,8 @@ pub struct Loss {
     pub examples: Vec<String>,
     pub node: Option<String>,
     pub acknowledged: Option<i64>,
+    /// The command that fills the span in, with placeholders for the URLs.
+    pub repair: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-
 use crate::admin::document;
 use crate::admin::state::describe_group;
 use crate::base::text::counted;
@@ -48,6 +46,29 @@ pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
     Some(format!("{count}{}{} {fate}", group.unwrap_or_default(), endpoint.unwrap_or_default()))
 }
 
+/// Returns `None` for samples that no storage takes, and while the sources may still deliver them.
+fn repair_command(loss: &Loss) -> Option<String> {
+    // A loss may have the times of its requests, which come after their scrapes.
+    const MARGIN_S: i64 = 120;
+    let [from, to] = [loss.from.0 / 1000 - MARGIN_S, loss.to.0 / 1000 + MARGIN_S];
+    let is_plain = |it: &&String| {
+        !it.is_empty() && it.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it))
+    };
+    let tenant = loss
+        .group
+        .as_ref()
+        .map(|it| &it.0)
+        .filter(is_plain)
+        .map(|it| format!(" --tenant {it}"))
+        .unwrap_or_default();
+    (loss.noted.is_some() && loss.cause != LossCause::Invalid).then(|| {
+        format!(
+            "highlander repair --from {from} --to {to}{tenant} --match '{{__name__=~\".+\"}}' \
+             --storage URL --remote URL --replica URL --replica URL"
+        )
+    })
+}
+
 /// Renders one entry of the list of losses for the status.
 pub fn json(loss: &Loss, now: UnixMillis) -> document::Loss {
     let (tenant, group) = loss.group.clone().unzip();
@@ -66,6 +87,7 @@ pub fn json(loss: &Loss, now: UnixMillis) -> document::Loss {
         samples: loss.samples,
         requests: loss.requests,
         words: message,
+        repair: repair_command(loss),
         examples: loss.examples.clone(),
         node: loss.node.clone(),
         acknowledged: loss.acknowledged.map(|at| at.0),

@@ -6,14 +6,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
-
 use crate::admin::badges::{self, Badge, Severity, severity_json};
 use crate::admin::completeness::UNNAMED_TARGET;
 use crate::admin::faults::{self, Fault, FaultKind};
 use crate::admin::peers::ITEMS_MAX;
 use crate::admin::report::{Note, Report, ReportedFault};
-use crate::admin::state::{AdminState, list};
+use crate::admin::state::AdminState;
 use crate::admin::{document, losses, notes, waiting};
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use serde_json::{Value, json};
-
 use crate::admin::badges::Badge;
 use crate::admin::overview::Overview;
 use crate::admin::state::{

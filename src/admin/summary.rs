@@ -5,13 +5,10 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use serde_json::{Value, json};
-
-use crate::admin::badges::{Severity, severity_json};
+use crate::admin::badges::Severity;
 use crate::admin::document;
 use crate::admin::overview::most_gap_filled_targets;
 use crate::admin::report::Report;
-use crate::admin::state::list;
 use crate::base::text::{counted, grouped, plain};
 use crate::base::time::{Millis, UnixMillis};
 use crate::upstream::loss_list::{Loss, LossCause};

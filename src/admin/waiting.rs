@@ -1,7 +1,5 @@
 //! Describes the requests that wait for an endpoint, for the status.
 
-use serde_json::{Value, json};
-
 use crate::admin::document;
 use crate::admin::state::{AdminState, describe_group, lossy_text};
 use crate::election::source::GroupName;

@@ -277,7 +277,7 @@ mod tests {
             (
                 "--json",
                 Some("ctl"),
-                Some("it is a flag of status or verify, and stands behind that word"),
+                Some("it is a flag of status or verify or repair, and stands behind that word"),
             ),
             (
                 "--cores",

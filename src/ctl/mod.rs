@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::admin::document::{self, Group, Reply};
-use crate::admin::state::{json_text, list};
+use crate::admin::state::json_text;
 use crate::base::limits::{LEDGER_TRANSFER_TIMEOUT, MESSAGE_BYTES_MAX, OPERATOR_REQUEST_TIMEOUT};
 use crate::base::text::{plain, shortened};
 use crate::cli::{AdminTarget, Ctl, Status};

@@ -3,11 +3,8 @@
 use std::cmp::Reverse;
 use std::fmt::Write as _;
 
-use serde_json::Value;
-
 use crate::admin::badges::Severity;
 use crate::admin::document::{Cluster, Endpoint, Group, Handover, LastHour, Loss, Reply, Status};
-use crate::admin::state::list;
 use crate::base::text::{counted, plain};
 use crate::base::time::Millis;
 
@@ -176,6 +173,7 @@ fn losses(losses: &[Loss], now: i64, out: &mut String) {
         it.acknowledged.iter().for_each(|_| out.push_str(", acknowledged"));
         let _ = writeln!(out, "\n    {}", text(&it.words));
         it.examples.iter().for_each(|it| line("    such as ", it, out));
+        it.repair.iter().for_each(|it| line("    to fill it in: ", it, out));
     }
 }
 

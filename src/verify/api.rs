@@ -17,6 +17,7 @@ use crate::http_client::{Connection, Response, basic_auth, request_head, tls_to}
 use crate::tls::ClientTls;
 use crate::wire::http::form;
 use crate::wire::http::url::{Scheme, Url, redacted};
+use crate::wire::remote_write::snappy;
 
 /// The largest query response that is read: some 700 000 samples, which take about 150 MB to parse.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -33,6 +34,16 @@ pub enum QueryError {
     Failed(String),
 }
 
+impl QueryError {
+    /// Returns the words for a query that is not narrowed any further.
+    pub fn message(self) -> String {
+        match self {
+            QueryError::TooLarge(message) => format!("{message}: narrow --match"),
+            QueryError::Failed(message) => message,
+        }
+    }
+}
+
 impl From<String> for QueryError {
     fn from(message: String) -> QueryError {
         QueryError::Failed(message)
@@ -46,7 +57,7 @@ pub struct QueryApi {
     address: String,
     tls: Option<ClientTls>,
     url: Url,
-    headers: Vec<(String, String)>,
+    pub headers: Vec<(String, String)>,
 }
 
 /// Returns the header for a user and a password, or for a token alone.
@@ -150,10 +161,44 @@ impl QueryApi {
         Ok(list(&data).iter().filter_map(Value::as_str).map(str::to_owned).collect())
     }
 
-    fn get(&self, target: &str) -> io::Result<Response> {
-        let headers: Vec<_> =
-            self.headers.iter().map(|(name, value)| (&**name, &**value)).collect();
-        let request = request_head(("GET", target), &self.url.authority, &headers, 0)?;
+    /// Returns the labels of a selector's series.
+    pub fn series(&self, selector: &str, span: &Range<i64>) -> Result<Vec<Labels>, QueryError> {
+        let fields =
+            [("match[]", selector), ("start", &seconds(span.start)), ("end", &seconds(span.end))];
+        Ok(serde_json::from_value(self.ask("series", &fields)?)
+            .map_err(|error| format!("a list of series can't be read: {error}"))?)
+    }
+
+    /// Returns the labels of a few series of a selector that have recent samples.
+    pub fn some_current(&self, selector: &str) -> Result<Vec<Labels>, QueryError> {
+        let data = self.ask("query", &[("query", &format!("topk(5, {selector})"))])?;
+        Ok(series_of(&data, value_or_sum).into_iter().map(|it| it.0).collect())
+    }
+
+    /// Exchanges messages of the remote read protocol. Returns `None` if the server does not offer that.
+    pub fn remote_read(&self, message: &[u8]) -> Option<Vec<u8>> {
+        let headers = [
+            ("Content-Type", "application/x-protobuf"),
+            ("Content-Encoding", "snappy"),
+            ("X-Prometheus-Remote-Read-Version", "0.1.0"),
+        ];
+        let answer = self.send(
+            ("POST", &format!("{}/api/v1/read", self.url.path)),
+            &headers,
+            &snappy::encode(message).ok()?,
+        );
+        snappy::decode(&answer.ok().filter(|it| it.status == 200)?.body, ANSWER_BYTES_MAX).ok()
+    }
+
+    fn send(&self, line: (&str, &str), more: &[(&str, &str)], body: &[u8]) -> io::Result<Response> {
+        let headers = Vec::from_iter(
+            self.headers
+                .iter()
+                .map(|(name, value)| (&**name, &**value))
+                .chain(more.iter().copied()),
+        );
+        let request =
+            [&request_head(line, &self.url.authority, &headers, body.len())?, body].concat();
         let mut connection =
             Connection::open(&self.address, TIMEOUT)?.with_tls(self.tls.as_ref())?;
         connection.send(&request, Instant::now() + TIMEOUT, ANSWER_BYTES_MAX)
@@ -168,9 +213,11 @@ impl QueryApi {
         let fields =
             form::encode(&[fields, &[("nocache", "1"), ("partial_response", "false")]].concat());
         let separator = if query.is_empty() { "" } else { "&" };
-        let Response { status, body, .. } = match self
-            .get(&format!("{path}/api/v1/{api}?{fields}{separator}{query}"))
-        {
+        let Response { status, body, .. } = match self.send(
+            ("GET", &format!("{path}/api/v1/{api}?{fields}{separator}{query}")),
+            &[],
+            &[],
+        ) {
             Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
                 let message = format!("{place} answers more than {} MiB", ANSWER_BYTES_MAX >> 20);
                 return Err(QueryError::TooLarge(message));
@@ -233,8 +280,12 @@ pub fn series_within(
 fn series_of(data: &Value, value_of: impl Fn(&Value) -> Option<f64>) -> Vec<(Labels, Vec<Sample>)> {
     let sample = |pair: &Value| {
         let value = value_of(&pair[1])?;
-        Some(Sample { time: (pair[0].as_f64()? * 1000.0).round() as i64, value })
-            .filter(|_| !value.is_nan())
+        Some(Sample {
+            time: (pair[0].as_f64()? * 1000.0).round() as i64,
+            value,
+            is_histogram: pair[1].is_object(),
+        })
+        .filter(|_| !value.is_nan())
     };
     let series = |series: &Value| {
         let labels = series["metric"].as_object().into_iter().flatten();

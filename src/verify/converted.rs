@@ -35,7 +35,7 @@ impl Comparison<'_> {
             let sums = self.storage.samples(&selector, span)?.into_iter();
             let sums = sums.map(|(labels, samples)| (renamed(labels), samples)).collect();
             let wanted = unstored.into_iter().map(|it| (it, Vec::new())).collect();
-            for (labels, (sum, _)) in side_by_side(sums, vec![wanted], ignored) {
+            for (labels, (sum, _)) in side_by_side(sums, vec![wanted], ignored, &self.naming) {
                 all.get_mut(&labels)
                     .filter(|it| it.0.is_empty())
                     .into_iter()
@@ -71,7 +71,9 @@ impl Comparison<'_> {
         let stored =
             foreign.iter().filter_map(|it| Some((it.clone(), all.remove(it)?.0))).collect();
         all.extend(
-            side_by_side(stored, replicas, ignored).into_iter().filter(|(_, it)| !it.0.is_empty()),
+            side_by_side(stored, replicas, ignored, &self.naming)
+                .into_iter()
+                .filter(|(_, it)| !it.0.is_empty()),
         );
         Ok(())
     }

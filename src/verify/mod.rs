@@ -6,6 +6,8 @@
 
 mod api;
 mod converted;
+mod naming;
+pub mod repair;
 mod rounds;
 mod tally;
 
@@ -14,6 +16,8 @@ use std::io::{IsTerminal as _, Write as _};
 use std::ops::Range;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
+
+use self::naming::Naming;
 
 use crate::admin::state::json_text;
 use crate::base::text::{grouped, plain};
@@ -52,6 +56,8 @@ struct Comparison<'o> {
     good_scrapes: BTreeMap<(usize, Option<String>), Vec<i64>>,
     /// The time range that is being compared, in Unix milliseconds.
     window: Range<i64>,
+    /// What happens to a replica's labels on their way into the storage.
+    naming: Naming,
 }
 
 pub fn run(options: &Verify) -> ExitCode {
@@ -83,7 +89,9 @@ fn span_of(options: &Verify) -> Result<Range<i64>, String> {
             .ok()
             .filter(|it| (1e9..1e10).contains(it))
             .map(|it| (it * 1000.0) as i64);
-        let ago = || parse_duration(text).ok().map(|span| now.before(span).0.max(0));
+        let before_now =
+            if text == "now" { "0" } else { text.strip_prefix("now-").unwrap_or(text) };
+        let ago = || parse_duration(before_now).ok().map(|span| now.before(span).0.max(0));
         let time = since_1970.or_else(|| Some(parse_rfc3339(text)?.0)).or_else(ago);
         time.ok_or_else(|| format!("{flag} '{text}' is no duration such as 2h, no time such as 2026-12-30T08:00:00Z, and no seconds since 1970"))
     };
@@ -120,15 +128,14 @@ impl Comparison<'_> {
         if replicas.is_empty() {
             return Err("name each replica with --replica".into());
         }
-        let (tally, good_scrapes, window) = Default::default();
+        let (tally, good_scrapes, window, naming) = Default::default();
         let storage = QueryApi::new(&options.storage, headers, ca_file)?;
-        Ok(Comparison { options, storage, replicas, tally, good_scrapes, window })
+        Ok(Comparison { options, storage, replicas, tally, good_scrapes, window, naming })
     }
 
     fn run(mut self, span: &Range<i64>) -> Result<Tally, String> {
         match self.compare_all(span) {
-            Err(QueryError::Failed(message)) => Err(message),
-            Err(QueryError::TooLarge(message)) => Err(format!("{message}: narrow --match")),
+            Err(error) => Err(error.message()),
             // An empty comparison must not be reported as a success.
             Ok(()) if self.tally.replica_samples == 0 => Err(format!(
                 "the replicas have no sample of {} in that time",
@@ -139,22 +146,38 @@ impl Comparison<'_> {
     }
 
     fn compare_all(&mut self, span: &Range<i64>) -> Result<(), QueryError> {
-        let selector = self.options.selector.trim();
-        let metrics = match selector.starts_with('{') {
-            true => with_each(selector, NAME, &self.values(selector, NAME, span)?),
-            false => vec![selector.to_owned()],
-        };
+        let metrics = self.metrics(span)?;
         let starts = span.clone().step_by(WINDOW_MS as usize);
         let mut progress = Progress::of(starts.clone().count() * metrics.len());
         for start in starts {
             self.window = start..span.end.min(start + WINDOW_MS);
             self.good_scrapes.clear();
             for metric in &metrics {
-                self.compare_in_parts(metric, self.window.clone(), &[NAME])?;
-                progress.advance(&self.tally);
+                self.compare_in_parts(
+                    metric,
+                    self.window.clone(),
+                    &[NAME],
+                    &mut |it, _, all, window| it.compare(all, window),
+                )?;
+                progress.advance(|| {
+                    format!(
+                        "{} samples, {} findings",
+                        grouped(self.tally.stored_samples),
+                        grouped(self.tally.faults())
+                    )
+                });
             }
         }
         Ok(())
+    }
+
+    /// Returns a selector for each metric of `--match`.
+    fn metrics(&self, span: &Range<i64>) -> Result<Vec<String>, QueryError> {
+        let selector = self.options.selector.trim();
+        Ok(match selector.starts_with('{') {
+            true => with_each(selector, NAME, &self.values(selector, NAME, span)?),
+            false => vec![selector.to_owned()],
+        })
     }
 
     /// Returns the values that a label has on any of the servers.
@@ -233,28 +256,29 @@ impl Comparison<'_> {
         selector: &str,
         window: Range<i64>,
         used: &[&str],
+        on_part: &mut impl FnMut(&mut Self, &str, SideBySide, &Range<i64>) -> Result<(), QueryError>,
     ) -> Result<(), QueryError> {
         let span = with_margins(&window);
         let read = self.storage.samples(&self.for_storage(selector), &span).and_then(|stored| {
             let replicas = self.replicas.iter().map(|it| it.samples(selector, &span));
             let replicas = replicas.collect::<Result<_, _>>()?;
-            let mut all = side_by_side(stored, replicas, &self.options.ignore_label);
+            let mut all = side_by_side(stored, replicas, &self.options.ignore_label, &self.naming);
             self.add_converted(&mut all, &span).map(|()| all)
         });
-        match read {
-            Ok(all) => self.compare(all, &window),
+        match read.and_then(|all| on_part(self, selector, all, &window)) {
+            Ok(()) => Ok(()),
             Err(QueryError::TooLarge(_)) if window.end - window.start > WINDOW_MIN_MS => {
                 let middle = window.start.midpoint(window.end);
-                self.compare_in_parts(selector, window.start..middle, used)?;
-                self.compare_in_parts(selector, middle..window.end, used)
+                self.compare_in_parts(selector, window.start..middle, used, on_part)?;
+                self.compare_in_parts(selector, middle..window.end, used, on_part)
             }
             Err(error @ QueryError::TooLarge(_)) => {
                 let (label, values) =
                     self.label_to_split_by(selector, &span, used)?.ok_or(error)?;
                 let used = [used, &[&label]].concat();
-                with_each(selector, &label, &values)
-                    .iter()
-                    .try_for_each(|part| self.compare_in_parts(part, window.clone(), &used))
+                with_each(selector, &label, &values).iter().try_for_each(|part| {
+                    self.compare_in_parts(part, window.clone(), &used, on_part)
+                })
             }
             Err(error) => Err(error),
         }
@@ -267,36 +291,46 @@ impl Comparison<'_> {
         for (labels, (stored, replicas)) in all {
             self.tally.stored_samples += within(&stored);
             self.tally.replica_samples += replicas.iter().map(|it| within(it)).sum::<u64>();
-            let compared = Compared { stored: &stored, replicas: &replicas };
-            // With more than two replicas, one that never has this target-less series may belong to
-            // another shard.
-            let has_target = labels.contains_key("job") && labels.contains_key("instance");
-            let good_scrapes = |replica: usize| match replicas[replica][..] {
-                [] if !has_target && replicas.len() > 2 => Ok(Vec::new()),
-                _ => self.good_scrapes(replica, &labels),
-            };
-            let is_counter = |name: &String| Role::of(name.as_bytes()) == Role::Counter;
-            let is_per_replica =
-                labels.get(NAME).is_some_and(is_counter) && compared.has_own_totals();
-            for (finding, time) in compared.findings(window, good_scrapes)? {
-                let is_unfilled = is_per_replica && finding == Finding::Missing;
-                self.tally.add(
-                    if is_unfilled { Finding::PerReplica } else { finding },
-                    &labels,
-                    time,
-                );
+            for (finding, time) in
+                self.findings(&labels, &Compared { stored: &stored, replicas: &replicas }, window)?
+            {
+                self.tally.add(finding, &labels, time);
             }
         }
         Ok(())
     }
 
+    fn findings(
+        &mut self,
+        labels: &Labels,
+        compared: &Compared<'_>,
+        window: &Range<i64>,
+    ) -> Result<Vec<(Finding, i64)>, QueryError> {
+        // With more than two replicas, one that never has this target-less series may belong to
+        // another shard.
+        let good_scrapes = |replica: usize| match compared.replicas[replica][..] {
+            [] if up_of(labels).is_none() && compared.replicas.len() > 2 => Ok(Vec::new()),
+            _ => self.good_scrapes(replica, labels).map_err(QueryError::message),
+        };
+        let mut found = compared.findings(window, good_scrapes)?;
+        let is_counter = |name: &String| Role::of(name.as_bytes()) == Role::Counter;
+        if !found.is_empty()
+            && labels.get(NAME).is_some_and(is_counter)
+            && compared.has_own_totals()
+        {
+            found
+                .iter_mut()
+                .filter(|it| it.0 == Finding::Missing)
+                .for_each(|it| it.0 = Finding::PerReplica);
+        }
+        Ok(found)
+    }
+
     /// Returns the times of a replica's successful scrapes of a series' target. For a series
     /// without a target, such as a rule's result, any scrape counts.
     fn good_scrapes(&mut self, replica: usize, series: &Labels) -> Result<Vec<i64>, QueryError> {
-        let of = |label| series.get(label).map(|value| matcher(label, value));
-        let up =
-            of("job").zip(of("instance")).map(|(job, instance)| format!("up{{{job},{instance}}}"));
-        let (key, span, api) = ((replica, up), with_margins(&self.window), &self.replicas[replica]);
+        let (key, span, api) =
+            ((replica, up_of(series)), with_margins(&self.window), &self.replicas[replica]);
         if let Some(known) = self.good_scrapes.get(&key) {
             return Ok(known.clone());
         }
@@ -325,6 +359,7 @@ fn side_by_side(
     stored: Vec<(Labels, Vec<Sample>)>,
     replicas: Vec<Vec<(Labels, Vec<Sample>)>>,
     ignored: &[String],
+    naming: &Naming,
 ) -> SideBySide {
     let (mut all, empty) = (SideBySide::new(), (Vec::new(), vec![Vec::new(); replicas.len()]));
     for (replica, series) in replicas.into_iter().enumerate() {
@@ -333,15 +368,9 @@ fn side_by_side(
             all.entry(labels).or_insert_with(|| empty.clone()).1[replica] = samples;
         }
     }
-    let names: BTreeSet<Vec<String>> = all.keys().map(|it| it.keys().cloned().collect()).collect();
-    let mut names = Vec::from_iter(names);
-    names.sort_by_key(|it| std::cmp::Reverse(it.len()));
+    let originals = naming.originals(all.keys());
     for (labels, samples) in stored {
-        let reduced = |names: &Vec<String>| -> Option<Labels> {
-            names.iter().map(|name| Some((name.clone(), labels.get(name)?.clone()))).collect()
-        };
-        let own =
-            names.iter().filter_map(reduced).find(|it| all.contains_key(it)).unwrap_or(labels);
+        let own = originals.of(&labels).cloned().unwrap_or(labels);
         let stored = &mut all.entry(own).or_insert_with(|| empty.clone()).0;
         stored.extend(samples);
         stored.sort_by_key(|it| it.time);
@@ -349,9 +378,19 @@ fn side_by_side(
     all
 }
 
+/// Returns the selector of the `up` of a series' target, if it has one.
+fn up_of(series: &Labels) -> Option<String> {
+    let of = |label| series.get(label).map(|value| matcher(label, value));
+    Some(format!("up{{{},{}}}", of("job")?, of("instance")?))
+}
+
 /// Extends a time window by `MARGIN_MS` on both sides, but not into the future.
 fn with_margins(window: &Range<i64>) -> Range<i64> {
     window.start - MARGIN_MS..(window.end + MARGIN_MS).min(unix_now().0)
+}
+
+fn selector_of_series(labels: &Labels) -> String {
+    format!("{{{}}}", Vec::from_iter(labels.iter().map(|it| matcher(it.0, it.1))).join(","))
 }
 
 /// Formats a label matcher. JSON string escapes are valid in PromQL too.
@@ -394,19 +433,15 @@ impl Progress {
         Progress { parts, done: 0, shown: Instant::now() }
     }
 
-    fn advance(&mut self, tally: &Tally) {
+    fn advance(&mut self, counts: impl Fn() -> String) {
         self.done += 1;
         let (is_terminal, is_last) = (std::io::stderr().is_terminal(), self.done == self.parts);
         if is_last
             || self.shown.elapsed() >= Duration::from_millis(if is_terminal { 100 } else { 10_000 })
         {
             self.shown = Instant::now();
-            let (samples, faults) = (grouped(tally.stored_samples), grouped(tally.faults()));
             let end = if is_terminal && !is_last { '\r' } else { '\n' };
-            eprint!(
-                "{} of {} parts, {samples} samples, {faults} findings{end}",
-                self.done, self.parts
-            );
+            eprint!("{} of {} parts, {}{end}", self.done, self.parts, counts());
         }
     }
 }
@@ -430,12 +465,12 @@ mod tests {
         let series = |labels: &[(&str, &str)], time| {
             let labels =
                 labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            (Labels::from_iter(labels), vec![Sample { time, value: 0.0 }])
+            (Labels::from_iter(labels), vec![Sample { is_histogram: false, time, value: 0.0 }])
         };
         let replica = vec![series(&[("job", "a")], 1), series(&[("job", "a"), ("site", "own")], 2)];
         let stored = [("a", "eu", 1), ("a", "own", 2), ("b", "eu", 3)];
         let stored = stored.map(|(job, site, time)| series(&[("job", job), ("site", site)], time));
-        let all = side_by_side(stored.into(), vec![replica], &[]);
+        let all = side_by_side(stored.into(), vec![replica], &[], &Naming::default());
         let times = all
             .values()
             .map(|(stored, replicas)| (stored[0].time, replicas[0].first().map(|it| it.time)));

@@ -32,7 +32,9 @@ const ROUNDS_APART_MIN: usize = 3;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sample {
     pub time: i64,
+    /// A native histogram is represented by its sum.
     pub value: f64,
+    pub is_histogram: bool,
 }
 
 /// A way in which the storage differs from the replicas.
@@ -85,10 +87,16 @@ impl Compared<'_> {
         Ok(found)
     }
 
-    fn interval(&self) -> i64 {
+    pub fn interval(&self) -> i64 {
         let intervals =
             self.replicas.iter().filter_map(|it| interval_of(it.iter().map(|it| it.time)));
         intervals.min().unwrap_or(UNKNOWN_INTERVAL_MS)
+    }
+
+    /// Returns whether there are stored samples, and no replica has any of them: the series may be another sender's.
+    pub fn is_all_foreign(&self) -> bool {
+        !self.stored.is_empty()
+            && self.stored.iter().all(|it| self.replicas.iter().all(|own| !has_time(own, it.time)))
     }
 
     /// Returns whether the series, taken as a counter, has another total on each replica.
@@ -200,6 +208,10 @@ fn last_digit(value: f64) -> f64 {
     10_f64.powi(exponent.parse::<i32>().unwrap_or_default() - decimals)
 }
 
+pub fn has_time(samples: &[Sample], time: i64) -> bool {
+    samples.binary_search_by_key(&time, |it| it.time).is_ok()
+}
+
 /// Returns the median distance between consecutive times.
 fn interval_of(times: impl Iterator<Item = i64> + Clone) -> Option<i64> {
     let mut distances: Vec<i64> =
@@ -226,7 +238,11 @@ mod tests {
     /// Times are seconds. The replica `a` scrapes at 0, 15, 30, …, and well but at `a_fails`.
     fn findings([a, b, stored]: [&[i64]; 3], a_fails: &[i64]) -> Vec<(Finding, i64)> {
         let samples = |times: &[i64]| {
-            Vec::from_iter(times.iter().map(|it| Sample { time: it * 1000, value: 1.0 }))
+            Vec::from_iter(times.iter().map(|it| Sample {
+                is_histogram: false,
+                time: it * 1000,
+                value: 1.0,
+            }))
         };
         let good = (0..10).map(|it| it * 15).filter(|it| !a_fails.contains(it)).map(|it| it * 1000);
         let good_scrapes = |replica| Ok::<_, ()>(good.clone().filter(|_| replica == 0).collect());
@@ -268,15 +284,16 @@ mod tests {
             [(Doubled, 8), (Doubled, 23)]
         );
         assert_eq!(findings([A, B, &[0, 15, 21, 30, 45, 60]], &[]), [(Foreign, 21)]);
-        let [own, rounded, other] =
-            [1.234_567_890_123_4, 1.234_567_890_123, 1.3].map(|value| Sample { time: 0, value });
+        let [own, rounded, other] = [1.234_567_890_123_4, 1.234_567_890_123, 1.3]
+            .map(|value| Sample { is_histogram: false, time: 0, value });
         assert_eq!([rounded, other].map(|it| place_of(&it, &[own], 2.0)), [Some(0), None]);
     }
 
     #[test]
     fn a_fading_value_may_be_cut_at_the_exponent_of_its_block_but_not_changed() {
         let is_same = |stored, scraped, largest| {
-            let [stored, scraped] = [stored, scraped].map(|value| Sample { time: 0, value });
+            let [stored, scraped] =
+                [stored, scraped].map(|value| Sample { is_histogram: false, time: 0, value });
             place_of(&stored, &[scraped], largest).is_some()
         };
         assert!(
@@ -296,7 +313,11 @@ mod tests {
         let has_own_totals = |offset: f64| {
             let of = |phase: i64, offset: f64| {
                 let times = (0..6).map(|round| round * 15_000 + phase);
-                Vec::from_iter(times.map(|time| Sample { time, value: time as f64 + offset }))
+                Vec::from_iter(times.map(|time| Sample {
+                    is_histogram: false,
+                    time,
+                    value: time as f64 + offset,
+                }))
             };
             Compared { stored: &[], replicas: &[of(0, 0.0), of(4_000, offset)] }.has_own_totals()
         };
@@ -306,6 +327,7 @@ mod tests {
     #[test]
     fn a_value_that_changes_in_a_hole_of_one_replica_is_no_total_of_the_other() {
         let sample = |second: i64| Sample {
+            is_histogram: false,
             time: second * 1000,
             value: if (30..70).contains(&second) { 7.0 } else { 5.0 },
         };

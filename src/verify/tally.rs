@@ -96,7 +96,7 @@ impl Tally {
     }
 }
 
-fn date(millis: i64) -> String {
+pub fn date(millis: i64) -> String {
     DateTime::from_timestamp_millis(millis)
         .unwrap_or_default()
         .to_rfc3339_opts(SecondsFormat::Secs, true)

@@ -42,6 +42,8 @@ fn server_of(series: Vec<Labels>, hole: i64) -> Endpoint {
         let success = |data: Value| (200, json!({ "status": "success", "data": data }));
         let path = got.head.split([' ', '?']).nth(1).unwrap_or_default();
         let (status, body) = match (&Vec::from_iter(path.split('/').skip(4))[..], span) {
+            (["series"], _) => success(json!(selected)),
+            _ if query.starts_with("topk") => success(json!({})),
             (["labels"], _) => success(selected.iter().flat_map(|it| it.keys()).copied().collect()),
             (["label", name, "values"], _) => {
                 success(selected.iter().filter_map(|it| it.get(*name)).copied().collect())
@@ -234,5 +236,44 @@ fn a_comparison_that_could_not_be_made_is_no_success() {
     ] {
         let (code, out, error) = verify(storage, &good, more);
         assert!(code == Some(2) && out.is_empty() && error.contains(words), "{error}");
+    }
+}
+
+#[test]
+fn repair_retries_after_429_and_5xx_with_the_endpoints_credentials_and_stops_at_a_denial() {
+    let (storage, replica, folder) = (server(BEGIN + 55), server(0), Folder::new());
+    let statuses = std::sync::Mutex::new(vec![403, 503, 429]);
+    let remote = Endpoint::start(move |_| {
+        format!(
+            "HTTP/1.1 {} X\r\nContent-Length: 0\r\n\r\n",
+            statuses.lock().expect("no panic").pop().unwrap_or(403)
+        )
+        .into()
+    });
+    std::fs::write(
+        folder.path().join("h.yml"),
+        format!("remote_write: [{{url: 'http://{}/push', bearer_token: t}}]", remote.address),
+    )
+    .expect("a new file");
+    let args = format!(
+        "repair --config h.yml --tenant team --storage http://{}/p --replica http://{}/p --from {BEGIN} --to {}",
+        storage.address,
+        replica.address,
+        BEGIN + 120
+    );
+    let output = Command::new(env!("CARGO_BIN_EXE_highlander"))
+        .args(args.split(' '))
+        .current_dir(folder.path())
+        .output()
+        .expect("it was built");
+    let (error, got) = (String::from_utf8_lossy(&output.stderr), remote.got());
+    assert!(
+        output.status.code() == Some(2)
+            && error.contains("the storage answers 403")
+            && got.len() == 3,
+        "{error}"
+    );
+    for part in ["POST /push ", "Bearer t\r", "X-Scope-OrgID: team"] {
+        assert!(got.iter().all(|it| it.head.contains(part) && it.body == got[0].body), "{got:?}");
     }
 }

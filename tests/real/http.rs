@@ -32,6 +32,16 @@ pub fn post(port: u16, target: &str, body: &str) -> io::Result<String> {
     body_of(answer.map_err(ureq::Error::into_io)?)
 }
 
+/// Posts a compressed request of remote write 1.0.
+pub fn remote_write(port: u16, block: &[u8]) -> io::Result<String> {
+    let request = agent()
+        .post(format!("http://127.0.0.1:{port}/api/v1/write"))
+        .header("Content-Encoding", "snappy");
+    body_of(
+        request.content_type("application/x-protobuf").send(block).map_err(ureq::Error::into_io)?,
+    )
+}
+
 /// Gets `target` from `address`, and returns the status.
 pub fn status(address: SocketAddr, target: &str) -> io::Result<u16> {
     Ok(call(address, target)?.status().as_u16())

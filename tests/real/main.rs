@@ -49,6 +49,7 @@ mod proxy_restart;
 mod recorder;
 mod relabel;
 mod release;
+mod repair;
 mod rollout;
 mod rules;
 mod scene_verdict;

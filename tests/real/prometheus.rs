@@ -243,6 +243,19 @@ impl Prometheus {
         run(dir, "prometheus-storage", Edition::New, port, config, &flags)
     }
 
+    /// Starts a server that takes remote writes, also out of order within this window.
+    pub fn start_receiver(dir: &Path, name: &str, window: &str) -> Prometheus {
+        let config = format!("storage: {{tsdb: {{out_of_order_time_window: {window}}}}}");
+        run(
+            dir,
+            name,
+            Edition::New,
+            free_port(),
+            &config,
+            &["--web.enable-remote-write-receiver", "--enable-feature=native-histograms"],
+        )
+    }
+
     /// All samples of the scraped job in its own storage.
     pub fn samples(&self) -> Series {
         self.samples_of(JOB)

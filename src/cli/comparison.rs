@@ -1,0 +1,154 @@
+//! The flags of `verify` and `repair`.
+
+use argh::{ArgsInfo, FromArgs};
+
+use crate::base::secret::Secret;
+
+/// Declares a command with the flags of a comparison, and further ones. argh can't embed one struct in another.
+macro_rules! comparing_command {
+    ($(#[$($attribute:tt)*])* $name:ident { $($further:tt)* }) => {
+        #[derive(FromArgs, ArgsInfo, Clone, Debug, Default)]
+        $(#[$($attribute)*])*
+        pub struct $name {
+            /// the storage's URL for queries, without /api/v1/query
+            #[argh(option, arg_name = "url")]
+            pub storage: String,
+
+            /// a replica's URL for queries; repeatable, and all replicas have to be named
+            #[argh(option, arg_name = "url")]
+            pub replica: Vec<String>,
+
+            /// the series, as a selector of PromQL (default up)
+            #[argh(option, long = "match", arg_name = "selector", default = "\"up\".into()")]
+            pub selector: String,
+
+            /// further matchers for the storage alone, such as cluster="eu", if it has other senders' series too
+            #[argh(option, arg_name = "matchers")]
+            pub storage_match: Option<String>,
+
+            /// label that the replicas' own answers have and the storage lacks; repeatable
+            #[argh(option, arg_name = "name")]
+            pub ignore_label: Vec<String>,
+
+            /// begin: a duration ago or now-1h, a time in RFC 3339, or seconds since 1970 (default an hour before the end)
+            #[argh(option, arg_name = "time")]
+            pub from: Option<String>,
+
+            /// end, written likewise (default 3m, since samples may wait for two minutes)
+            #[argh(option, arg_name = "time")]
+            pub to: Option<String>,
+
+            /// the storage's tenant, sent as X-Scope-OrgID
+            #[argh(option, arg_name = "name")]
+            pub tenant: Option<String>,
+
+            /// further header for the storage, as Name: value; repeatable
+            #[argh(option, arg_name = "header")]
+            pub header: Vec<Secret>,
+
+            /// user name for the storage
+            #[argh(option, arg_name = "name")]
+            pub user: Option<String>,
+
+            /// file with that user's password, or without a user with a bearer token
+            #[argh(option, arg_name = "file")]
+            pub password_file: Option<String>,
+
+            /// user name for the replicas
+            #[argh(option, arg_name = "name")]
+            pub replica_user: Option<String>,
+
+            /// file with that user's password, or without a user with a bearer token
+            #[argh(option, arg_name = "file")]
+            pub replica_password_file: Option<String>,
+
+            /// CA certificates that https URLs are verified with, if not those of the system
+            #[argh(option, arg_name = "file")]
+            pub ca_file: Option<String>,
+
+            /// print the result as JSON
+            #[argh(switch)]
+            pub json: bool,
+
+            $($further)*
+        }
+    };
+}
+
+comparing_command! {
+    /// Compare the raw samples of a storage with those of the replicas. Counts the rounds that are missing, doubled, or of
+    /// no replica. Exits 0 if there are none, 1 if there are, and 2 if it could not compare.
+    #[argh(subcommand, name = "verify")]
+    Verify {}
+}
+
+comparing_command! {
+    /// Write the rounds that a storage lacks, from the replicas' own databases. Exits 0 if none is left, 1 if some are,
+    /// and 2 if it had to stop.
+    #[argh(subcommand, name = "repair")]
+    Repair {
+        /// the storage's own URL for remote write; it gets the same credentials as queries
+        #[argh(option, arg_name = "url")]
+        pub remote: Option<String>,
+
+        /// configuration file whose endpoint is written to, with its credentials and relabelling
+        #[argh(option, arg_name = "file")]
+        pub config: Option<String>,
+
+        /// name of that endpoint, if there are several
+        #[argh(option, arg_name = "name")]
+        pub endpoint: Option<String>,
+
+        /// also write series that the storage has never had, with these external labels, such as cluster="eu", or none
+        #[argh(option, arg_name = "labels")]
+        pub new_series: Option<String>,
+
+        /// most samples to write in a second (default 50000)
+        #[argh(option, arg_name = "number", default = "50_000")]
+        pub rate: u32,
+
+        /// only count what would be written
+        #[argh(switch)]
+        pub dry_run: bool,
+    }
+}
+
+impl Repair {
+    pub fn comparison(&self) -> Verify {
+        let Repair {
+            storage,
+            replica,
+            selector,
+            storage_match,
+            ignore_label,
+            from,
+            to,
+            tenant,
+            header,
+            user,
+            password_file,
+            replica_user,
+            replica_password_file,
+            ca_file,
+            json,
+            ..
+        } = self.clone();
+        Verify {
+            storage,
+            replica,
+            selector,
+            storage_match,
+            ignore_label,
+            from,
+            to,
+            tenant,
+            header,
+            user,
+            password_file,
+            replica_user,
+            replica_password_file,
+            ca_file,
+            json,
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Sends the samples of a repair to an endpoint, by the proxy's own way: with its credentials, TLS and redirects.
+
+use std::future::poll_fn;
+use std::io::{self, Write};
+use std::os::unix::net::UnixStream;
+use std::pin::pin;
+use std::task::Poll;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use monoio::io::AsyncReadRent;
+
+use crate::base::limits::{DECODED_BYTES_MAX, RETRY_AFTER_MAX, TICK_100MS};
+use crate::base::text::plain;
+use crate::base::time::Millis;
+use crate::cli::{Cli, Repair};
+use crate::config::Config;
+use crate::relabel::rule::Rule;
+use crate::runtime::clock::{Clock, DeadlineSlot, Deadlines, unix_now};
+use crate::runtime::driver::{self, DriverChoice, DriverKind};
+use crate::runtime::log::{Format, Level, Log};
+use crate::runtime::metrics::Counters;
+use crate::server::endpoint_registry::EndpointRegistry;
+use crate::upstream::delivery::{Delivery, RequestFormats};
+use crate::upstream::endpoint::{Endpoints, Recipient, SendContext};
+use crate::upstream::exchange;
+use crate::verify::api::Labels;
+use crate::verify::rounds::Sample;
+use crate::wire::http::answer::{WriteStatus, retry_after};
+use crate::wire::remote_write::protobuf::{put_bytes, put_double, put_int64};
+use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::write_request::WriteRequest;
+
+/// Prometheus' `max_samples_per_send`, and a size that each storage takes.
+const BATCH_SAMPLES: usize = 2000;
+const BATCH_BYTES: usize = 512 << 10;
+/// The pause doubles from the first, so a storage may fail for some four minutes.
+const ATTEMPTS_MAX: u32 = 11;
+const FIRST_PAUSE: Millis = Millis(250);
+
+const TOO_OLD: [&str; 5] = ["out of order", "out-of-order", "out of bounds", "too old", "too-old"];
+const TOO_OLD_REMEDY: &str = "; let the storage take samples of that age: storage.tsdb.out_of_order_time_window in \
+    Prometheus, out_of_order_time_window in Mimir's and Cortex' limits, --tsdb.out-of-order.time-window in Thanos";
+
+pub enum Point {
+    Float(Sample),
+    /// A `prometheus.Histogram`.
+    Histogram(Vec<u8>),
+}
+
+pub struct Writer {
+    endpoints: Endpoints,
+    clock: Clock,
+    log: Log,
+    /// A request without a body.
+    template: WriteRequest,
+    message: Vec<u8>,
+    samples: usize,
+    samples_per_second: u32,
+    next_request_at: Instant,
+}
+
+/// A request that was not taken.
+struct Failure {
+    status: WriteStatus,
+    words: String,
+    retry_after: Option<Millis>,
+}
+
+impl Point {
+    const FLOAT_FIELD: u32 = 2;
+    pub const HISTOGRAM_FIELD: u32 = 4;
+}
+
+impl Writer {
+    /// Also returns the endpoint's relabelling, which the writer does not apply: stored labels have been through it.
+    pub fn new(
+        options: &Repair,
+        headers: &[(String, String)],
+    ) -> Result<(Writer, Vec<Rule>), String> {
+        if options.rate == 0 {
+            return Err("--rate must be 1 or more".into());
+        }
+        let (mut config, clock) = (config_of(options)?, Clock::start());
+        let rules = std::mem::take(&mut config.endpoints[0].relabel_rules);
+        let log = Log::start(Level::Error, Format::Text).map_err(|error| error.to_string())?;
+        let registry = EndpointRegistry::default()
+            .updated(&config, clock, &log)
+            .map_err(|error| error.to_string())?;
+        let head = format!(
+            "POST /api/v1/write HTTP/1.1\r\nHost: storage\r\nUser-Agent: highlander-repair\r\nContent-Type: application/x-protobuf\r\n\
+             Content-Encoding: snappy\r\nX-Prometheus-Remote-Write-Version: 0.1.0\r\n{}Content-Length: 0\r\n\r\n",
+            String::from_iter(headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")))
+        );
+        let writer = Writer {
+            endpoints: Endpoints::new(registry.endpoints().cloned().collect()),
+            clock,
+            log,
+            template: WriteRequest::new(head.clone().into(), head.len(), Protocol::V1),
+            message: Vec::new(),
+            samples: 0,
+            samples_per_second: options.rate,
+            next_request_at: Instant::now(),
+        };
+        Ok((writer, rules))
+    }
+
+    pub fn add(&mut self, labels: &Labels, points: &[Point]) -> Result<(), String> {
+        let batch = BATCH_SAMPLES.min(self.samples_per_second as usize);
+        for points in points.chunks(batch) {
+            if self.samples + points.len() > batch || self.message.len() > BATCH_BYTES {
+                self.flush()?;
+            }
+            put_bytes(&mut self.message, 1, &time_series(labels, points));
+            self.samples += points.len();
+        }
+        Ok(())
+    }
+
+    /// Sends what has been added, and retries after 429, 5xx and failed connections.
+    pub fn flush(&mut self) -> Result<(), String> {
+        let (samples @ 1.., message) =
+            (std::mem::take(&mut self.samples), std::mem::take(&mut self.message))
+        else {
+            return Ok(());
+        };
+        let request = self.template.with_message(&message).map_err(|error| error.to_string())?;
+        thread::sleep(self.next_request_at.saturating_duration_since(Instant::now()));
+        self.next_request_at =
+            Instant::now() + Duration::from_secs(samples as u64) / self.samples_per_second;
+        for attempt in 1..=ATTEMPTS_MAX {
+            let sent = driver::run(DriverChoice::Epoll, async |driver| {
+                with_deadlines(self.clock, async |slot| self.send(&request, driver, slot).await)
+                    .await
+            })
+            .and_then(|it| it);
+            let Some(Failure { status, words, retry_after }) =
+                sent.map_err(|error| error.to_string())?
+            else {
+                break;
+            };
+            if attempt == ATTEMPTS_MAX
+                || !matches!(status, WriteStatus::Failed | WriteStatus::Throttled)
+            {
+                let is_too_old = TOO_OLD.iter().any(|it| words.contains(it));
+                return Err(format!(
+                    "the storage {words}{}",
+                    if is_too_old { TOO_OLD_REMEDY } else { "" }
+                ));
+            }
+            let pause = retry_after
+                .unwrap_or_default()
+                .clamp(FIRST_PAUSE.times(1 << (attempt - 1)), RETRY_AFTER_MAX);
+            eprintln!("the storage {}; trying again in {pause}", plain(&words));
+            thread::sleep(pause.into());
+        }
+        Ok(())
+    }
+
+    async fn send(
+        &self,
+        request: &WriteRequest,
+        driver: DriverKind,
+        slot: &DeadlineSlot,
+    ) -> Option<Failure> {
+        let (pool, sources, losses) = &Default::default();
+        let context = &SendContext {
+            endpoints: &self.endpoints,
+            pool,
+            driver,
+            clock: self.clock,
+            counters: &Counters::with_endpoint_count(1),
+            log: &self.log,
+            thread_name: "repair",
+            nodes_tls: None,
+            decoded_bytes_max: DECODED_BYTES_MAX,
+            sources,
+            losses,
+        };
+        let delivery = Delivery::of(
+            &RequestFormats::of(request),
+            Recipient { context, slot, id: self.endpoints.all()[0].id, may_send: &|| true },
+        )
+        .await;
+        let status = delivery.status().unwrap_or(WriteStatus::Failed);
+        match delivery.result {
+            Ok(Some((mut conn, answer))) if status != WriteStatus::Taken => {
+                exchange::await_error_message(context, slot, &mut conn, &answer).await;
+                Some(Failure {
+                    status,
+                    words: exchange::error_message(&conn, &answer),
+                    retry_after: retry_after(conn.head_of(&answer), unix_now()),
+                })
+            }
+            Ok(_) => None,
+            Err(error) => Some(Failure { status, words: error.to_string(), retry_after: None }),
+        }
+    }
+}
+
+/// Returns a configuration with exactly one endpoint.
+fn config_of(options: &Repair) -> Result<Config, String> {
+    let Repair { config, remote, endpoint, ca_file, .. } = options.clone();
+    let remote = remote.or((options.dry_run && config.is_none()).then(|| "none".into()));
+    if remote.is_some() == config.is_some() {
+        return Err("name the storage's URL for writes with --remote, or give --config".into());
+    }
+    let remote_ca_file =
+        ca_file.filter(|_| remote.as_ref().is_some_and(|it| it.starts_with("https")));
+    // Nothing listens, so the storage may have any port.
+    let flags =
+        Cli { config, remote, remote_ca_file, listen: vec!["0.0.0.0:0".into()], ..Cli::default() };
+    let mut config = Config::from_cli(&flags).map_err(|faults| faults.join("; "))?;
+    let names = Vec::from_iter(config.endpoints.iter().map(|it| it.name.clone())).join(", ");
+    config.endpoints.retain(|it| endpoint.as_ref().is_none_or(|name| it.name == *name));
+    if config.endpoints.len() == 1 {
+        Ok(config)
+    } else {
+        Err(format!("choose one with --endpoint: {names}"))
+    }
+}
+
+/// Runs `work`, and enforces its deadlines as a core's tick would.
+async fn with_deadlines<T>(
+    clock: Clock,
+    work: impl AsyncFnOnce(&DeadlineSlot) -> T,
+) -> io::Result<T> {
+    let (mut ticks, wakes) = UnixStream::pair()?;
+    wakes.set_nonblocking(true)?;
+    let (deadlines, mut wakes) =
+        (Deadlines::new(ticks.try_clone()?), monoio::net::UnixStream::from_std(wakes)?);
+    // The thread ends when the other end is closed.
+    thread::Builder::new().spawn(move || {
+        while ticks.write(&[1]).is_ok() {
+            thread::sleep(TICK_100MS.into());
+        }
+    })?;
+    let slot = deadlines.slot();
+    let mut work = pin!(work(&slot));
+    let mut sweeps = pin!(async {
+        loop {
+            wakes.read(vec![0; 64]).await.0?;
+            deadlines.resume_yielded();
+            deadlines.sweep(clock.now(), false);
+        }
+    });
+    poll_fn(|context| match work.as_mut().poll(context) {
+        Poll::Ready(done) => Poll::Ready(Ok(done)),
+        Poll::Pending => sweeps.as_mut().poll(context),
+    })
+    .await
+}
+
+/// Encodes a `prometheus.TimeSeries`.
+fn time_series(labels: &Labels, points: &[Point]) -> Vec<u8> {
+    let (mut series, mut part) = (Vec::new(), Vec::new());
+    for (name, value) in labels {
+        part.clear();
+        put_bytes(&mut part, 1, name.as_bytes());
+        put_bytes(&mut part, 2, value.as_bytes());
+        put_bytes(&mut series, 1, &part);
+    }
+    for point in points {
+        match point {
+            Point::Histogram(message) => put_bytes(&mut series, Point::HISTOGRAM_FIELD, message),
+            Point::Float(Sample { time, value, .. }) => {
+                part.clear();
+                put_double(&mut part, 1, *value);
+                put_int64(&mut part, 2, *time);
+                put_bytes(&mut series, Point::FLOAT_FIELD, &part);
+            }
+        }
+    }
+    series
+}
