@@ -28,6 +28,7 @@ use crate::proxy::silence_watch;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
+use crate::runtime::process::return_free_memory;
 
 /// The timer thread's state. The thread wakes the cores and runs the election for every group.
 pub struct Ticker {
@@ -160,6 +161,7 @@ impl Ticker {
             silence_watch::free_memory(&self.ledgers);
             self.groups.forget_unused();
             self.ledgers.forget_unused();
+            return_free_memory();
         }
     }
 

@@ -38,6 +38,12 @@ pub fn read_stats() -> Option<ProcessStats> {
     })
 }
 
+/// Lets the allocator return free memory to the system. mimalloc does that only when one of its pages is freed, which in a
+/// quiet process may be never. A block of this size has a page of its own, and costs nothing while it is not written.
+pub fn return_free_memory() {
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
+}
+
 /// Returns the lowest memory limit of this process' control group and those above it.
 pub fn memory_limit() -> Option<usize> {
     lowest_memory_limit(|path| fs::read_to_string(path).ok())
