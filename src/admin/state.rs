@@ -151,7 +151,11 @@ const DEFAULT_GROUP: &str = "the default group";
 pub fn without_default_group(text: &str) -> String {
     let phrases =
         [" in {}", " of {}", "in {}, ", "in {} "].map(|it| it.replace("{}", DEFAULT_GROUP));
-    phrases.iter().fold(text.to_owned(), |text, phrase| text.replace(phrase, ""))
+    // Another node's sentence begins behind a colon.
+    let text = phrases[2..]
+        .iter()
+        .fold(text.to_owned(), |text, it| text.replace(&format!(": {it}"), ": "));
+    phrases.iter().fold(text, |text, phrase| text.replace(phrase, ""))
 }
 
 /// Names a group within a sentence.

@@ -176,6 +176,22 @@ fn an_info_series_changes_when_the_promoted_source_sees_it_and_not_when_the_stan
 }
 
 #[test]
+fn a_target_that_crashes_for_both_or_has_just_ended_is_no_fault_of_a_replica_and_one_that_often_fails_for_one_is()
+ {
+    let faults = |fails: fn(SourceId, i64) -> bool| {
+        let mut pair = Pair::play(|source, round, second| match (source, round) {
+            (B, 23) => Vec::new(),
+            _ if fails(source, round) => vec![down(second)],
+            _ => vec![value(UP, second)],
+        });
+        pair.ledger.survey()[&A].targets.worst.len()
+    };
+    assert_eq!(faults(|source, round| round % 5 == 4 || source == A && round % 5 == 0), 0);
+    assert_eq!(faults(|source, round| source == A && round >= 22), 0);
+    assert_eq!(faults(|source, round| source == A && round % 3 == 0), 1);
+}
+
+#[test]
 fn the_result_of_a_rule_that_only_the_standby_has_is_not_stored() {
     let pair = Pair::play(|source, round, second| {
         let own = (source == B && round >= EVENT).then(|| without_target(value(8, second)));

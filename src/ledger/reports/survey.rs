@@ -213,10 +213,15 @@ fn find_target_problem(
     let second = since + interval_ms / 2;
     let often = target.fills.filter(|it| {
         let is_lasting = it.minutes.trailing_zeros() < FILLED_MINUTES_MIN;
-        it.lacked_by == source && it.minutes.count_ones() >= FILLED_MINUTES_MIN && is_lasting
+        // A target that crashes fails for the replica too, a moment earlier or later. Only the fills since then count.
+        let steady_minutes = ((other.last - other.first) / 60_000).clamp(0, 16);
+        it.lacked_by == source
+            && (u32::from(it.minutes) % (1 << steady_minutes)).count_ones() >= FILLED_MINUTES_MIN
+            && is_lasting
     });
     let (lack, since) = match failed {
-        Some(failed) if failed >= second && other.last >= since => {
+        // After one good scrape of the replica, the target may just have ended.
+        Some(failed) if failed >= second && other.last >= second => {
             (TargetProblem::Unreachable, since)
         }
         _ if other.last >= second
