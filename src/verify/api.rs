@@ -114,14 +114,15 @@ impl QueryApi {
         &self,
         span: &Range<i64>,
         step_seconds: u64,
-    ) -> Result<Vec<i64>, QueryError> {
+    ) -> Result<Vec<Sample>, QueryError> {
         let (start, end, step) = (seconds(span.start), seconds(span.end), step_seconds.to_string());
         let fields =
             [("query", "max(timestamp(up))"), ("start", &start), ("end", &end), ("step", &step)];
         let samples = series_of(&self.ask("query_range", &fields)?, value_or_sum)
             .into_iter()
             .flat_map(|(_, samples)| samples);
-        let mut times: Vec<i64> = samples.map(|it| (it.value * 1000.0).round() as i64).collect();
+        let mut times: Vec<Sample> =
+            samples.map(|it| Sample { time: (it.value * 1000.0).round() as i64, ..it }).collect();
         times.dedup();
         Ok(times)
     }

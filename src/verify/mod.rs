@@ -4,6 +4,7 @@
 //! each for one metric and at most half an hour, and splits a query whose result is too large.
 //! `rounds.rs` checks each series.
 
+mod absence;
 mod api;
 mod converted;
 mod naming;
@@ -15,9 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal as _, Write as _};
 use std::ops::Range;
 use std::process::ExitCode;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use self::absence::{Purpose, Scrapes, is_between};
 use self::naming::Naming;
+use self::rounds::{has_time, interval_of};
 
 use crate::admin::state::json_text;
 use crate::base::text::{grouped, plain};
@@ -42,6 +46,8 @@ const MARGIN_MS: i64 = 5 * MINUTE_MS / 2;
 const WINDOW_MIN_MS: i64 = 4 * MINUTE_MS;
 /// Resolution of the range query that checks whether a replica was scraping at all.
 const LIVENESS_STEP_SECONDS: u64 = 5;
+/// The median distance of so few samples may span a gap.
+const FEW_SAMPLES: usize = 3;
 /// Exit code for a comparison that could not be made.
 const NOT_COMPARED: u8 = 2;
 
@@ -52,8 +58,8 @@ struct Comparison<'o> {
     replicas: Vec<QueryApi>,
     /// The counts of compared samples and of findings.
     tally: Tally,
-    /// The good scrapes of a replica around the present window, by the selector of their `up`.
-    good_scrapes: BTreeMap<(usize, Option<String>), Vec<i64>>,
+    /// A replica's `up` around the present window, by its selector. `None` stands for the scrapes of all targets.
+    scrapes: BTreeMap<(usize, Option<String>), Rc<[Sample]>>,
     /// The time range that is being compared, in Unix milliseconds.
     window: Range<i64>,
     /// What happens to a replica's labels on their way into the storage.
@@ -128,9 +134,9 @@ impl Comparison<'_> {
         if replicas.is_empty() {
             return Err("name each replica with --replica".into());
         }
-        let (tally, good_scrapes, window, naming) = Default::default();
+        let (tally, scrapes, window, naming) = Default::default();
         let storage = QueryApi::new(&options.storage, headers, ca_file)?;
-        Ok(Comparison { options, storage, replicas, tally, good_scrapes, window, naming })
+        Ok(Comparison { options, storage, replicas, tally, scrapes, window, naming })
     }
 
     fn run(mut self, span: &Range<i64>) -> Result<Tally, String> {
@@ -151,7 +157,7 @@ impl Comparison<'_> {
         let mut progress = Progress::of(starts.clone().count() * metrics.len());
         for start in starts {
             self.window = start..span.end.min(start + WINDOW_MS);
-            self.good_scrapes.clear();
+            self.scrapes.clear();
             for metric in &metrics {
                 self.compare_in_parts(
                     metric,
@@ -306,13 +312,20 @@ impl Comparison<'_> {
         compared: &Compared<'_>,
         window: &Range<i64>,
     ) -> Result<Vec<(Finding, i64)>, QueryError> {
-        // With more than two replicas, one that never has this target-less series may belong to
-        // another shard.
-        let good_scrapes = |replica: usize| match compared.replicas[replica][..] {
-            [] if up_of(labels).is_none() && compared.replicas.len() > 2 => Ok(Vec::new()),
-            _ => self.good_scrapes(replica, labels).map_err(QueryError::message),
-        };
-        let mut found = compared.findings(window, good_scrapes)?;
+        let mut interval = compared.interval();
+        let is_suspect = || compared.findings((window, interval), |_, _| Err(())) != Ok(Vec::new());
+        // A few samples don't show their interval.
+        if compared.replicas.iter().all(|it| it.len() <= FEW_SAMPLES)
+            && let Some(up) = up_of(labels).filter(|_| is_suspect())
+        {
+            for replica in 0..self.replicas.len() {
+                interval = interval_of(self.scrapes(replica, Some(&up))?.iter().map(|it| it.time))
+                    .map_or(interval, |it| it.min(interval));
+            }
+        }
+        let mut found = compared.findings((window, interval), |replica, time| {
+            self.is_absent_on_purpose((labels, compared), replica, (time, interval))
+        })?;
         let is_counter = |name: &String| Role::of(name.as_bytes()) == Role::Counter;
         if !found.is_empty()
             && labels.get(NAME).is_some_and(is_counter)
@@ -326,27 +339,52 @@ impl Comparison<'_> {
         Ok(found)
     }
 
-    /// Returns the times of a replica's successful scrapes of a series' target. For a series
-    /// without a target, such as a rule's result, any scrape counts.
-    fn good_scrapes(&mut self, replica: usize, series: &Labels) -> Result<Vec<i64>, QueryError> {
+    fn is_absent_on_purpose(
+        &mut self,
+        (labels, compared): (&Labels, &Compared<'_>),
+        replica: usize,
+        (time, interval): (i64, i64),
+    ) -> Result<bool, String> {
+        // With more than two replicas, one that has neither the series nor its target may belong to another shard.
+        let mut is_of_shard =
+            compared.replicas.len() <= 2 || !compared.replicas[replica].is_empty();
+        if let Some(selector) = up_of(labels) {
+            let other =
+                compared.replicas.iter().position(|it| has_time(it, time)).unwrap_or(replica);
+            let (up, others_up) =
+                (&self.scrapes(replica, Some(&selector))?, &self.scrapes(other, Some(&selector))?);
+            match (Scrapes { up, others_up, interval })
+                .purpose(labels.get(NAME).map_or("", |it| it), time)
+            {
+                Purpose::IfRunning => is_of_shard |= !up.is_empty(),
+                purpose => return Ok(purpose == Purpose::Yes),
+            }
+        }
+        let running = Vec::from_iter(self.scrapes(replica, None)?.iter().map(|it| it.time));
+        Ok(is_of_shard
+            && is_between(
+                &running,
+                time,
+                interval.max(interval_of(running.iter().copied()).unwrap_or(0)),
+            ))
+    }
+
+    /// Returns a replica's samples of one target's `up`, or some times at which it has scraped any target.
+    fn scrapes(&mut self, replica: usize, up: Option<&String>) -> Result<Rc<[Sample]>, String> {
         let (key, span, api) =
-            ((replica, up_of(series)), with_margins(&self.window), &self.replicas[replica]);
-        if let Some(known) = self.good_scrapes.get(&key) {
+            ((replica, up.cloned()), with_margins(&self.window), &self.replicas[replica]);
+        if let Some(known) = self.scrapes.get(&key) {
             return Ok(known.clone());
         }
-        let times = match &key.1 {
-            None => api.scrape_times(&span, LIVENESS_STEP_SECONDS)?,
-            Some(up) => {
-                // A kubelet has an `up` for each path. The one with the most failures stands for all.
-                let good = |(_, samples): (Labels, Vec<Sample>)| {
-                    let times: Vec<i64> =
-                        samples.iter().filter(|it| it.value == 1.0).map(|it| it.time).collect();
-                    (samples.len() - times.len(), times)
-                };
-                api.samples(up, &span)?.into_iter().map(good).max().unwrap_or_default().1
-            }
+        // A kubelet has an `up` for each path. The one with the most failures stands for all.
+        let failures = |up: &Vec<Sample>| up.iter().filter(|it| it.value != 1.0).count();
+        let samples = match up {
+            None => api.scrape_times(&span, LIVENESS_STEP_SECONDS),
+            Some(up) => api
+                .samples(up, &span)
+                .map(|all| all.into_iter().map(|it| it.1).max_by_key(failures).unwrap_or_default()),
         };
-        Ok(self.good_scrapes.entry(key).or_insert(times).clone())
+        Ok(self.scrapes.entry(key).or_insert(samples.map_err(QueryError::message)?.into()).clone())
     }
 }
 

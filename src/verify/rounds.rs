@@ -9,8 +9,7 @@
 //! | doubled | a stored sample is less than half an interval behind another replica's, or between two consecutive ones |
 //! | foreign | no replica has a sample of that time and value |
 //!
-//! A gap is not reported if a replica has the same gap between two successful scrapes. The series
-//! was then absent on purpose, like that of a pod which only the other replica has seen.
+//! A gap is not reported if a replica has the same gap, and its scrapes explain that: see `absence.rs`.
 
 use std::ops::Range;
 
@@ -60,24 +59,24 @@ pub struct Compared<'c> {
 
 impl Compared<'_> {
     /// Returns the findings within `window`, each with its time. The samples should extend beyond
-    /// the window on both sides. `good_scrapes` returns the times of a replica's successful scrapes
-    /// of the series' target.
+    /// the window on both sides. `is_absent` tells whether a replica that has the same gap lacks the series on
+    /// purpose at a time.
     pub fn findings<E>(
         &self,
-        window: &Range<i64>,
-        mut good_scrapes: impl FnMut(usize) -> Result<Vec<i64>, E>,
+        (window, interval): (&Range<i64>, i64),
+        mut is_absent: impl FnMut(usize, i64) -> Result<bool, E>,
     ) -> Result<Vec<(Finding, i64)>, E> {
-        let interval = self.interval();
         let mut found = self.surplus(interval);
         for (gap, time) in
             self.empty_rounds(interval).into_iter().filter(|(_, it)| window.contains(it))
         {
             let mut finding = Finding::Missing;
             for (replica, samples) in self.replicas.iter().enumerate() {
-                let next = samples.get(samples.partition_point(|it| it.time <= gap.start));
-                if next.is_none_or(|it| it.time >= gap.end)
-                    && is_between_scrapes(&good_scrapes(replica)?, time)
-                {
+                // A sample in the round of the stored one is none of the gap.
+                let next = samples.get(
+                    samples.partition_point(|it| it.time <= gap.start.saturating_add(interval / 2)),
+                );
+                if next.is_none_or(|it| it.time >= gap.end) && is_absent(replica, time)? {
                     finding = Finding::AbsentOnPurpose;
                 }
             }
@@ -213,21 +212,11 @@ pub fn has_time(samples: &[Sample], time: i64) -> bool {
 }
 
 /// Returns the median distance between consecutive times.
-fn interval_of(times: impl Iterator<Item = i64> + Clone) -> Option<i64> {
+pub fn interval_of(times: impl Iterator<Item = i64> + Clone) -> Option<i64> {
     let mut distances: Vec<i64> =
         times.clone().zip(times.skip(1)).map(|(one, next)| next - one).collect();
     distances.sort_unstable();
     distances.get(distances.len().checked_sub(1)? / 2).copied()
-}
-
-/// Returns whether two scrapes in a row lie around a time.
-fn is_between_scrapes(scrapes: &[i64], time: i64) -> bool {
-    let next = scrapes.partition_point(|it| *it < time);
-    let around =
-        next.checked_sub(1).zip(scrapes.get(next)).map(|(before, after)| after - scrapes[before]);
-    around
-        .zip(interval_of(scrapes.iter().copied()))
-        .is_some_and(|(span, interval)| span <= interval * 3 / 2)
 }
 
 #[cfg(test)]
@@ -244,10 +233,13 @@ mod tests {
                 value: 1.0,
             }))
         };
-        let good = (0..10).map(|it| it * 15).filter(|it| !a_fails.contains(it)).map(|it| it * 1000);
-        let good_scrapes = |replica| Ok::<_, ()>(good.clone().filter(|_| replica == 0).collect());
+        let is_absent = |replica, time: i64| {
+            Ok::<_, ()>(replica == 0 && !a_fails.contains(&(time / 15_000 * 15)))
+        };
         let compared = Compared { stored: &samples(stored), replicas: &[samples(a), samples(b)] };
-        let found = compared.findings(&(0..100_000), good_scrapes).expect("nothing is asked");
+        let found = compared
+            .findings((&(0..100_000), compared.interval()), is_absent)
+            .expect("nothing is asked");
         found.into_iter().map(|(finding, time)| (finding, time / 1000)).collect()
     }
 

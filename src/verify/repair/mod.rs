@@ -66,7 +66,7 @@ fn repair(options: &Repair, outcome: &mut Outcome) -> Result<(), QueryError> {
     let mut mender = Mender { options, fills: Fills::new(&comparison)?, writer };
     for start in starts {
         comparison.window = start..span.end.min(start + WINDOW_MS);
-        comparison.good_scrapes.clear();
+        comparison.scrapes.clear();
         mender.fills.on_next_window();
         let mut written = Vec::new();
         for metric in &metrics {
