@@ -17,8 +17,8 @@ pub fn too_many_series(state: &AdminState, group: &Arc<GroupState>) -> Option<St
         format!("look at its largest targets, {targets}, or ")
     };
     Some(format!(
-        "{} has no room for more than its {} series: the promoted source is forwarded, but no standby \
-         fills in new series ({advice}raise --hold-memory)",
+        "{} has no room for more than its {} series: the promoted source is forwarded, but new series \
+         are not merged, and can be doubled ({advice}raise --hold-memory)",
         describe_group(&group.name),
         status.series
     ))
