@@ -16,8 +16,9 @@
 //! 4. **No round is stored twice.**
 //!
 //! The simulations compare with senders that write directly. Duty 1 is a law there: a seed that
-//! breaks it fails. Duties 2 to 4 are rates, which are zero with one fault at a time and a standby
-//! that keeps up. `tests/simulations/rates.rs` has their ceilings, and `docs/limits.md` the limits.
+//! breaks it fails. Duties 2 to 4 are rates, which are zero only while targets stay as they
+//! are, faults come one at a time, and the standby keeps up.
+//! `tests/simulations/rates.rs` has their ceilings, and `docs/limits.md` the limits.
 //!
 //! # What holds besides
 //!

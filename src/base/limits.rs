@@ -1,4 +1,4 @@
-//! All limits and timeouts of the program, each with its reason.
+//! The main limits and timeouts, each with its reason. Those of a single file stand at its top.
 //!
 //! At a limit of capacity a request is refused with 503 and counted, so its sender keeps the data.
 //! A request that could never fit, such as one with too large a body, gets a 4xx.
