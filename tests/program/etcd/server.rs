@@ -52,7 +52,6 @@ impl Server {
         let files = Certificates::make(&dir);
         let peer = free_port();
         let mut args = vec!["--name".into(), "m0".into(), "--client-cert-auth".into()];
-        args.extend(["--bcrypt-cost".into(), "4".into()]);
         args.extend(["--initial-cluster".into(), format!("m0=http://127.0.0.1:{peer}")]);
         for (flag, file) in [
             ("--trusted-ca-file", files.certificate("ca")),
@@ -72,6 +71,8 @@ impl Server {
         let (url, peer_url) = (format!("{scheme}://{host}"), format!("http://127.0.0.1:{peer}"));
         for (flag, value) in [
             ("--data-dir", dir.join("data").display().to_string()),
+            // At the default cost, a login on a busy machine takes longer than a request may.
+            ("--bcrypt-cost", "4".into()),
             ("--listen-client-urls", url.clone()),
             ("--advertise-client-urls", url),
             ("--listen-peer-urls", peer_url.clone()),
