@@ -1,6 +1,14 @@
-//! Bounds a list that tenants share, at the cost of whoever has most of it.
+//! Bounds what tenants share, at the cost of whoever has most of it.
 
 use std::collections::BTreeMap;
+
+/// A tenant may use this many times what is still free, so the largest stops at seven eighths.
+const OWN_TO_FREE_RATIO_MAX: u64 = 7;
+
+/// Returns whether a tenant that uses `own` must leave what is `free` to the others.
+pub fn exceeds_share(own: u64, free: u64) -> bool {
+    own > free.saturating_mul(OWN_TO_FREE_RATIO_MAX)
+}
 
 /// Returns the index of the entry that gives way: the last one of the group with the most entries, in the
 /// tenant with the most entries. `owners` has the tenant and the group of each entry.

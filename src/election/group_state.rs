@@ -26,6 +26,7 @@ use crate::election::seat_history::SeatHistory;
 use crate::election::seats::{Seats, seat_name};
 use crate::election::source::{GroupId, GroupName, Payload, SourceId, SourceName, Weight};
 use crate::election::source_state::SourceState;
+use crate::election::tenant_usage::{TenantUsage, TotalUsage};
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::core_lock::CoreLock;
 
@@ -37,6 +38,7 @@ pub struct GroupState {
     pub name: GroupName,
     /// How far the group's data has been delivered. Shared by all seats of a group.
     pub marks: Arc<DeliveryMarks>,
+    pub tenant: Arc<TenantUsage>,
     /// Requests that were answered 503 before their source was registered.
     pub refusals: RefusalLog,
     /// The sources that were moved to additional seats. Empty if this is itself an additional seat.
@@ -130,7 +132,7 @@ pub struct KnownSources {
 }
 
 impl GroupState {
-    fn new(id: GroupId, name: GroupName, view: GroupView) -> GroupState {
+    fn new(id: GroupId, name: GroupName, tenant: Arc<TenantUsage>, view: GroupView) -> GroupState {
         let until = match view.role {
             NodeRole::Leader => u64::MAX,
             NodeRole::Relay(_)
@@ -142,6 +144,7 @@ impl GroupState {
             id,
             name,
             marks: Arc::default(),
+            tenant,
             refusals: RefusalLog::default(),
             seats: Seats::default(),
             parent_group: None,
@@ -525,6 +528,7 @@ pub struct GroupRegistry {
     /// Requests and connections that were answered 503 before their group was known.
     pub refusals: RefusalLog,
     groups: ArcSwap<BTreeMap<GroupName, Arc<GroupState>>>,
+    usage: Arc<TotalUsage>,
     next_source: AtomicU64,
     next_group: AtomicU64,
     cores: usize,
@@ -567,6 +571,7 @@ impl GroupRegistry {
             group_values: CoreLock::default(),
             refusals: RefusalLog::default(),
             groups: ArcSwap::default(),
+            usage: Arc::default(),
             next_source: AtomicU64::new(1),
             next_group: AtomicU64::new(1),
             cores,
@@ -684,6 +689,14 @@ impl GroupRegistry {
         })
     }
 
+    /// Returns `None` for a tenant without groups.
+    pub fn tenant(&self, tenant: &[u8]) -> Option<Arc<TenantUsage>> {
+        let (groups, first) =
+            (self.groups.load(), GroupName { tenant: tenant.into(), ..GroupName::default() });
+        let (name, group) = groups.range(first..).next()?;
+        (*name.tenant == *tenant).then(|| group.tenant.clone())
+    }
+
     /// Returns the group with this name, creating it if necessary.
     pub fn group(&self, name: &GroupName) -> Result<Arc<GroupState>, RegistryFull> {
         loop {
@@ -702,7 +715,10 @@ impl GroupRegistry {
             let mut more = BTreeMap::clone(&groups);
             // Relaxed: the id only has to be unique.
             let id = GroupId(self.next_group.fetch_add(1, Ordering::Relaxed));
-            let group = GroupState::new(id, name.clone(), self.initial_view);
+            let tenant = self
+                .tenant(&name.tenant)
+                .unwrap_or_else(|| Arc::new(TenantUsage::new(&self.usage)));
+            let group = GroupState::new(id, name.clone(), tenant, self.initial_view);
             group.set_progress(self.remembered_progress.load().get(name).copied());
             more.insert(name.clone(), Arc::new(group));
             self.groups.compare_and_swap(&*groups, Arc::new(more));
@@ -759,7 +775,7 @@ impl GroupRegistry {
                 parent_group: Some(group.name.clone()),
                 lead: group.lead.clone(),
                 marks: group.marks.clone(),
-                ..GroupState::new(id, name.clone(), view)
+                ..GroupState::new(id, name.clone(), group.tenant.clone(), view)
             });
             let mut more = BTreeMap::clone(&groups);
             more.insert(name, seat.clone());

@@ -37,4 +37,5 @@ pub mod seats;
 pub mod source;
 pub mod source_state;
 pub mod tenant_hints;
+pub mod tenant_usage;
 pub mod thread_settings;

@@ -364,6 +364,10 @@ impl SourceConn {
             self.resolver.on_login(authenticator.login());
         }
         self.resolver.identify(&head)?;
+        if !self.has_sent_request && self.resolver.has_too_many_connections() {
+            self.core.handle.counters.add(Counter::ConnectionsRefused, 1);
+            return Err(Refusal::TooManyConnections.into());
+        }
         let announcement = BodyKind::of(&head);
         let protocol = announced_protocol(announcement);
         let config = self.core.config();

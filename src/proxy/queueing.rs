@@ -41,6 +41,7 @@ pub struct Queueing<'s> {
     request: &'s WriteRequest,
     /// A hash of the request's tenant and group.
     group: SourceKey,
+    tenant: SourceKey,
     /// The digest of the body. Like `hash`, it is zero if there are no queues.
     digest: u128,
     /// A hash of the body and the identifying headers, by which a queue recognises a retry.
@@ -56,11 +57,19 @@ impl<'s> Queueing<'s> {
         group: &GroupState,
         request: &'s WriteRequest,
     ) -> Queueing<'s> {
-        let mut queueing =
-            Queueing { core, config, request, group: SourceKey::default(), digest: 0, hash: 0 };
+        let mut queueing = Queueing {
+            core,
+            config,
+            request,
+            group: SourceKey::default(),
+            tenant: SourceKey::default(),
+            digest: 0,
+            hash: 0,
+        };
         if !config.queued.is_empty() {
             let tenant_headers = &config.identity_config.tenant_headers;
             queueing.group = SourceKey::of(&[&group.name.tenant, &group.name.group]);
+            queueing.tenant = SourceKey::of(&[&group.name.tenant]);
             queueing.digest = request.digest();
             queueing.hash = request_hash(request.head(), queueing.digest, tenant_headers);
         }
@@ -82,10 +91,10 @@ impl<'s> Queueing<'s> {
     }
 
     fn append(&self, id: EndpointId, queue: &'s QueueHandle) -> PendingAppend<'s> {
-        let Queueing { core, group, digest, hash, .. } = *self;
+        let Queueing { core, group, tenant, digest, hash, .. } = *self;
         let (request, source) = (self.request.clone(), self.request.source());
         let time = core.clock.unix_now();
-        let append = Append { request, source, group, time, digest, hash: Some(hash) };
+        let append = Append { request, source, group, tenant, time, digest, hash: Some(hash) };
         let (sends, counters) = (|| core.senders.send_pending(id), &core.handle.counters);
         if let Some(stored) = PendingAppends::append_now(queue, &append, sends, counters) {
             return Box::pin(ready(stored));

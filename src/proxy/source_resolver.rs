@@ -193,6 +193,7 @@ impl Drop for SourceResolver {
 impl Drop for ResolvedSource {
     fn drop(&mut self) {
         self.source.detach();
+        self.group.tenant.on_disconnected();
         if let SourceName::Connection(..) = self.source.name {
             // A source named after its connection can never return. If it is promoted, keep it
             // until the health tick finds it lost.
@@ -737,6 +738,18 @@ impl SourceResolver {
         }
     }
 
+    /// Returns whether the head's tenant may open no further connection.
+    pub fn has_too_many_connections(&self) -> bool {
+        let Some(claimed) = self.claimed.as_ref().filter(|it| it.hop != Hop::CopiesOfNode) else {
+            return false;
+        };
+        let connections_max = self.core.ledgers.context.settings.load().connections_max;
+        self.core
+            .groups
+            .tenant(&claimed.group.tenant)
+            .is_some_and(|it| it.has_too_many_connections(connections_max))
+    }
+
     /// Looks up or registers the source, and finds its current seat.
     pub fn attach(&mut self) -> Result<(), Refusal> {
         let is_current = |resolved: &ResolvedSource| resolved.source.is_in_seat(resolved.group.id);
@@ -746,6 +759,7 @@ impl SourceResolver {
             let attached = self.core.groups.attach(group, name, *weight, *address);
             let (group, source) = attached.map_err(|full| self.on_registry_full(full))?;
             let (weight, ledger) = (*weight, OnceCell::new());
+            group.tenant.on_connected();
             self.resolved = Some(ResolvedSource { group, source, weight, ledger });
         }
         Ok(())

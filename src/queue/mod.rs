@@ -26,3 +26,4 @@ pub mod segment_list;
 pub mod set_aside;
 pub mod settings;
 pub mod sync_schedule;
+pub mod tenant_shares;

@@ -3,8 +3,10 @@
 
 use std::collections::VecDeque;
 
+use crate::base::source_key::SourceKey;
 use crate::queue::format::{HEAD_BYTES, Sequence};
 use crate::queue::settings::StoreSettings;
+use crate::queue::tenant_shares::TenantShares;
 
 /// The number and size of one segment file of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +42,7 @@ pub struct SegmentList {
     /// The last segment is still written. Segments from before the start are never continued,
     /// because the bytes behind their end are unknown.
     is_last_open: bool,
+    shares: TenantShares,
 }
 
 impl SegmentList {
@@ -53,6 +56,7 @@ impl SegmentList {
             aside_bytes: 0,
             segment_bytes,
             is_last_open: false,
+            shares: TenantShares::default(),
         }
     }
 
@@ -113,6 +117,19 @@ impl SegmentList {
         }
     }
 
+    /// Counts bytes of the last segment for a tenant.
+    pub fn on_stored_for(&mut self, tenant: SourceKey, bytes: u64) {
+        if let Some(segment) = self.segments.back() {
+            self.shares.on_stored(segment.number, tenant, bytes);
+        }
+    }
+
+    /// Returns whether the queue is full for this tenant, once `pending` more bytes are written.
+    pub fn is_full_for(&self, tenant: SourceKey, pending: u64) -> bool {
+        let room = self.bytes_max.saturating_sub(self.aside_bytes).max(self.segment_bytes);
+        self.shares.is_used_up(tenant, room.saturating_sub(self.bytes + pending))
+    }
+
     pub fn on_closed(&mut self) {
         self.is_last_open = false;
     }
@@ -136,6 +153,7 @@ impl SegmentList {
     pub fn on_removed(&mut self) {
         if let Some(segment) = self.segments.pop_front() {
             self.bytes -= segment.bytes;
+            self.shares.on_removed(segment.number);
         }
     }
 

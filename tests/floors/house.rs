@@ -54,6 +54,7 @@ const SHARED: &[&str] = &[
     "election/mirror_state.rs",
     "election/source_state.rs",
     "election/tenant_hints.rs",
+    "election/tenant_usage.rs",
     "election/thread_settings.rs",
     "runtime/metrics.rs",
 ];

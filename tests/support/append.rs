@@ -12,5 +12,13 @@ pub fn append_of(
     time: UnixMillis,
     hash: Option<u128>,
 ) -> Append {
-    Append { digest: request.digest(), request, source, group: source, time, hash }
+    Append {
+        digest: request.digest(),
+        request,
+        source,
+        group: source,
+        tenant: SourceKey::default(),
+        time,
+        hash,
+    }
 }

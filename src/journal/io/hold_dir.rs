@@ -11,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::base::fairness::exceeds_share;
 use crate::base::limits::{HOLD_SEGMENT_BYTES, QUEUE_RETRY};
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
@@ -22,6 +23,9 @@ use crate::runtime::clock::Clock;
 
 /// The time between two checks that the files are still there.
 const CHECKED_EVERY: Millis = Millis(1_000);
+
+/// Tenants divide so many eighths of the directory. The rest is for records that wait for compaction.
+const SHARED_EIGHTHS: u64 = 5;
 
 /// The journal's segment files in `--hold-dir`. Records are appended to the newest one.
 pub struct HoldDir<D: Disk> {
@@ -42,6 +46,8 @@ pub struct HoldDir<D: Disk> {
     last_sequence: u64,
     next_number: u64,
     checked_at: Millis,
+    /// The tenants that have used their share, as of the last tick.
+    full_tenants: BTreeSet<Box<[u8]>>,
 }
 
 /// Disk space accounting for the directory. The metrics read it too.
@@ -121,6 +127,7 @@ impl<D: Disk> HoldDir<D> {
             record_prefixes: Vec::new(),
             last_sequence: 0,
             checked_at: clock.now(),
+            full_tenants: BTreeSet::new(),
         }
     }
 
@@ -133,7 +140,16 @@ impl<D: Disk> HoldDir<D> {
         records.iter_mut().for_each(|(record, group)| self.register(record, group));
         let (mut results, taken_max) = (Vec::new(), self.space.bytes_for_new_records());
         while results.len() < records.len() {
-            let rest = records[results.len()..].iter().map(|(record, _)| record);
+            let rest = &records[results.len()..];
+            let allowed = rest
+                .iter()
+                .take_while(|(_, group)| !self.full_tenants.contains(&group.name.tenant))
+                .count();
+            if allowed == 0 {
+                results.push(Err(HoldDirFault::Full));
+                continue;
+            }
+            let rest = rest[..allowed].iter().map(|(record, _)| record);
             match self.use_disk(|dir| dir.write(rest, taken_max)) {
                 Ok(count) => results.resize(results.len() + count, Ok(())),
                 // A smaller record may still fit.
@@ -169,6 +185,7 @@ impl<D: Disk> HoldDir<D> {
 
     /// Reclaims disk space, at most one segment per call because deleting may take milliseconds.
     pub fn on_tick_100ms(&mut self) -> Result<(), HoldDirFault> {
+        self.full_tenants = self.find_full_tenants();
         self.use_disk(|dir| {
             if dir.clock.now().since(dir.checked_at) >= CHECKED_EVERY {
                 dir.check_files()?;
@@ -183,11 +200,31 @@ impl<D: Disk> HoldDir<D> {
             dir.remove_spare()?;
             let closed = || dir.segments.iter().rev().skip(1);
             let needed: u64 = closed().map(|it| dir.needed_bytes(it)).sum();
-            if needed * 2 < closed().map(|it| it.written).sum() {
+            // The tenants' shares must lie below this mark, or a healthy one would find no room.
+            if needed * 5 < 4 * closed().map(|it| it.written).sum::<u64>() {
                 dir.compact_oldest()?;
             }
             Ok(())
         })
+    }
+
+    fn find_full_tenants(&self) -> BTreeSet<Box<[u8]>> {
+        if self.space.taken() < self.space.bytes_max / 2 {
+            return BTreeSet::new();
+        }
+        let mut needed = BTreeMap::<&[u8], u64>::new();
+        for (key, (newest, bytes)) in self.segments.iter().flat_map(|it| &it.sources) {
+            if let Some(RecordedSource { group, .. }) = self.sources.get(key)
+                && group.tenant.has_neighbours()
+                && !group.is_forgotten()
+                && *newest >= group.marks.held_since.time()
+            {
+                *needed.entry(&group.name.tenant).or_default() += bytes;
+            }
+        }
+        let free =
+            (self.space.bytes_max / 8 * SHARED_EIGHTHS).saturating_sub(needed.values().sum());
+        needed.into_iter().filter(|it| exceeds_share(it.1, free)).map(|it| it.0.into()).collect()
     }
 
     /// Starts a new file if the open one is gone: writes to it would succeed, and no process find them.

@@ -34,7 +34,7 @@ impl Process {
 
     /// Holds a request of a group at `time`, when all before `delivered` is delivered.
     fn hold(&mut self, group: &str, time: i64, delivered: i64) -> Result<(), HoldDirFault> {
-        let group = GroupName { group: group.as_bytes().into(), ..GroupName::default() };
+        let group = GroupName { tenant: group.as_bytes().into(), ..GroupName::default() };
         let (name, address) = (SourceName::Named((*b"b").into()), ([10, 0, 0, 1], 1).into());
         let (seat, source) =
             self.groups.attach(&group, &name, Weight(0), address).expect("there is room");
@@ -66,6 +66,19 @@ fn a_group_that_is_stuck_keeps_its_requests_and_not_the_files_of_others() {
     drop(process);
     let OpenedHoldDir { held, warnings, .. } = Process::start(folder.path()).opened;
     assert_eq!((held, warnings), (20 + 1, vec![]));
+}
+
+#[test]
+fn tenants_that_hold_ever_more_are_refused_and_their_neighbour_is_not() {
+    let folder = tempfile::tempdir().expect("a new folder");
+    let (mut process, mut taken) = (Process::start(folder.path()), 0);
+    for time in 1..=1000 {
+        assert_eq!(process.hold("healthy", time, time), Ok(()), "at {time}");
+        taken +=
+            usize::from(process.hold(["stuck", "stuck too"][time as usize % 2], time, 0).is_ok());
+    }
+    assert!((70..100).contains(&taken), "{taken}");
+    assert_eq!(process.hold("stuck", 1001, 1001), Ok(()));
 }
 
 #[test]

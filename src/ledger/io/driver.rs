@@ -807,7 +807,11 @@ impl LedgerDriver {
         }
         let table = self.ledger.table_bytes() + self.alerts.bytes() + self.shard_series.bytes();
         let used = MemoryUse { table, held: self.bytes() - table };
-        self.context.memory.change(std::mem::replace(&mut self.reported, used), used);
+        self.context.memory.change(
+            &self.group.tenant,
+            std::mem::replace(&mut self.reported, used),
+            used,
+        );
     }
 
     /// Panics if the ledger, the bodies and their memory disagree.
@@ -823,7 +827,7 @@ impl LedgerDriver {
 
     /// Returns how much of the memory budget is left for this group.
     fn room(&self) -> Room {
-        self.context.memory.room_for(self.reported)
+        self.context.memory.room_for(self.reported.within(&self.group.tenant))
     }
 
     fn bytes(&self) -> usize {
@@ -834,7 +838,7 @@ impl LedgerDriver {
 
 impl Drop for LedgerDriver {
     fn drop(&mut self) {
-        self.context.memory.change(self.reported, MemoryUse::default());
+        self.context.memory.change(&self.group.tenant, self.reported, MemoryUse::default());
     }
 }
 

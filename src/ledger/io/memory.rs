@@ -12,6 +12,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::election::tenant_usage::TenantUsage;
 use crate::ledger::group_ledger::Room;
 
 /// A group may hold this many times the free memory.
@@ -36,6 +37,22 @@ pub struct MemoryUse {
     /// Memory used to track what is stored.
     pub table: usize,
     pub held: usize,
+}
+
+impl MemoryUse {
+    /// Returns the use that a group is judged by. A tenant's groups divide one share, or else many
+    /// small ones would crowd out a neighbour's single group.
+    pub fn within(self, tenant: &TenantUsage) -> MemoryUse {
+        let ledgers =
+            if tenant.has_neighbours() { tenant.ledgers.load(Ordering::Relaxed) } else { 1 };
+        let scaled = |own: usize, all: &AtomicUsize| {
+            own.saturating_mul(ledgers.max(1)).min(all.load(Ordering::Relaxed))
+        };
+        MemoryUse {
+            table: scaled(self.table, &tenant.table_bytes),
+            held: scaled(self.held, &tenant.held_bytes),
+        }
+    }
 }
 
 impl HoldMemory {
@@ -101,9 +118,14 @@ impl HoldMemory {
     }
 
     /// Records that a ledger's memory use has changed from `before` to `after`.
-    pub fn change(&self, before: MemoryUse, after: MemoryUse) {
-        let changes =
-            [(&self.tables, before.table, after.table), (&self.held, before.held, after.held)];
+    pub fn change(&self, tenant: &TenantUsage, before: MemoryUse, after: MemoryUse) {
+        let changes = [
+            (&self.tables, before.table, after.table),
+            (&self.held, before.held, after.held),
+            (&tenant.table_bytes, before.table, after.table),
+            (&tenant.held_bytes, before.held, after.held),
+            (&tenant.ledgers, before.table.min(1), after.table.min(1)),
+        ];
         for (sum, before, after) in changes.into_iter().filter(|it| it.1 != it.2) {
             sum.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
         }
@@ -117,26 +139,42 @@ mod tests {
     #[test]
     fn the_group_that_holds_the_most_is_refused_first_and_only_tables_stop_tables() {
         let (memory, none) = (HoldMemory::new(1000), MemoryUse::default());
+        let tenant = TenantUsage::new(&Default::default());
         let [large, small] = [720, 50].map(|held| MemoryUse { table: 50, held });
-        memory.change(none, small);
+        memory.change(&tenant, none, small);
         assert_eq!(memory.room_for(small), Room::Enough);
-        memory.change(none, large);
+        memory.change(&tenant, none, large);
         assert_eq!([large, small].map(|it| memory.room_for(it)), [Room::Short, Room::Enough]);
         assert!(memory.is_nearly_full() && memory.has_room_for_copies());
-        memory.change(none, MemoryUse { table: 0, held: 200 });
+        memory.change(&tenant, none, MemoryUse { table: 0, held: 200 });
         assert_eq!(memory.room_for(small), Room::Short);
-        memory.change(none, MemoryUse { table: 700, held: 0 });
+        memory.change(&tenant, none, MemoryUse { table: 700, held: 0 });
         assert_eq!(memory.room_for(small), Room::Short);
-        memory.change(none, MemoryUse { table: 200, held: 0 });
+        memory.change(&tenant, none, MemoryUse { table: 200, held: 0 });
         assert_eq!(memory.room_for(small), Room::Full);
         assert!(!memory.has_room_for_ended_series());
     }
 
     #[test]
+    fn a_tenant_with_many_small_groups_is_stopped_before_a_neighbour_with_one_larger_group() {
+        let (memory, none, total) =
+            (HoldMemory::new(1000), MemoryUse::default(), Default::default());
+        let [small, larger] = [8, 40].map(|table| MemoryUse { table, held: 0 });
+        let many = TenantUsage::new(&total);
+        (0..100).for_each(|_| memory.change(&many, none, small));
+        assert_eq!(memory.room_for(small.within(&many)), Room::Enough);
+        let neighbour = TenantUsage::new(&total);
+        memory.change(&neighbour, none, larger);
+        assert_eq!(memory.room_for(small.within(&many)), Room::Full);
+        assert_eq!(memory.room_for(larger.within(&neighbour)), Room::Enough);
+    }
+
+    #[test]
     fn the_group_whose_series_explode_is_stopped_and_a_small_one_is_not_even_refused() {
         let (memory, none) = (HoldMemory::new(1000), MemoryUse::default());
+        let tenant = TenantUsage::new(&Default::default());
         let groups = [MemoryUse { table: 800, held: 200 }, MemoryUse { table: 10, held: 10 }];
-        groups.iter().for_each(|it| memory.change(none, *it));
+        groups.iter().for_each(|it| memory.change(&tenant, none, *it));
         assert_eq!(groups.map(|it| memory.room_for(it)), [Room::Full, Room::Enough]);
         assert_eq!(groups.map(|it| memory.is_negligible(it.table)), [false, true]);
     }

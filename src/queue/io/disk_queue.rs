@@ -159,6 +159,12 @@ impl<D: Disk + Clone> DiskQueue<D> {
         if let Some(fault) = self.write_health.blocking_fault(now) {
             return AppendOutcome::Refused(fault.into());
         }
+        if self.settings.on_full == OnFull::Refuse
+            && self.segments.is_full_for(append.tenant, self.batch.bytes())
+            && !self.is_all_sent()
+        {
+            return AppendOutcome::Refused(AppendError::Full);
+        }
         let sequence = self.next_sequence();
         let Ok(frame) =
             Frame::of(append.record_meta(sequence), &append.request, append.digest, self.salt)
@@ -400,6 +406,12 @@ impl<D: Disk + Clone> DiskQueue<D> {
     /// After a batch was written, caches its records in memory for the sender and clears any fault.
     fn on_success(&mut self, appends: &[Append], outcomes: &[AppendOutcome], is_at_end: bool) {
         self.progress.lock().is_drained = false;
+        for (append, _) in
+            appends.iter().zip(outcomes).filter(|it| matches!(it.1, AppendOutcome::Stored(_)))
+        {
+            self.segments
+                .on_stored_for(append.tenant, (FRAME_BYTES + append.request.whole().len()) as u64);
+        }
         if is_at_end {
             self.keep_for_sending(appends, outcomes);
         }

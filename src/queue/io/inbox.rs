@@ -146,6 +146,7 @@ pub struct Append {
     pub source: SourceKey,
     /// Retries are deduplicated per group, because a sender's address may change between attempts.
     pub group: SourceKey,
+    pub tenant: SourceKey,
     pub time: UnixMillis,
     /// Digest of the body, see [`WriteRequest::digest`]: made once for all queues that get the
     /// request.

@@ -129,6 +129,27 @@ fn a_tenant_that_has_used_up_the_groups_keeps_no_other_out() {
 }
 
 #[test]
+fn a_tenant_that_opens_ever_more_connections_leaves_some_to_its_neighbour() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, |cli| {
+        never_lost(cli);
+        cli.max_connections = Some("40".into());
+    });
+    let open = |tenant: &str| {
+        let mut client = rig.proxy.connect();
+        let push =
+            request("a", 1, &format!("X-Scope-OrgID: {tenant}\r\n"), &scrape(&[tenant], now_ms()));
+        (client.ask(&push).status != 503).then_some(client)
+    };
+    let quiet = open("quiet");
+    let noisy = Vec::from_iter(std::iter::from_fn(|| open("noisy")).take(50));
+    assert_eq!((noisy.len(), rig.proxy.count(Counter::ConnectionsRefused)), (35, 1));
+    assert!(quiet.is_some() && open("quiet").is_some());
+    drop(noisy);
+    until("it has room again", || open("noisy").is_some());
+}
+
+#[test]
 fn a_group_whose_series_explode_is_forwarded_and_named_and_a_new_pair_is_stored_once() {
     let storage = Storage::start(|_| Verdict::take());
     let rig = rig_with(&storage, |cli| {

@@ -230,6 +230,24 @@ fn a_full_queue_is_a_503_and_the_other_endpoints_get_the_request() {
 }
 
 #[test]
+fn a_tenant_that_fills_a_queue_is_refused_while_its_neighbour_has_room() {
+    let (folder, nowhere) = (Folder::new(), Endpoint::nowhere());
+    let mut config = queued("epoll", &[&nowhere], &folder, &[0], |_| {});
+    config.endpoints[0].delivery =
+        Delivery::Queued(QueueSetting { bytes_max: 500_000, ..folder.setting(0) });
+    let proxy = Proxy::run(config);
+    let mut clients = [proxy.connect(), proxy.connect()];
+    let mut push = |tenant: usize, number: u8| {
+        let request = packed(&[&[number], &body(9000)[..]].concat());
+        clients[tenant].ask(&with_line(&request, &format!("X-Scope-OrgID: {tenant}"))).status
+    };
+    assert_eq!(push(0, 0), 204);
+    let refused = (0..100).find(|it| push(1, *it) == 503);
+    assert!(refused > Some(40), "{refused:?}");
+    assert_eq!([push(0, 1), push(0, 2), push(1, 100)], [204, 204, 503]);
+}
+
+#[test]
 fn many_connections_wait_for_one_sync() {
     on_each_driver(|driver| {
         let (folder, nowhere) = (Folder::new(), Endpoint::nowhere());

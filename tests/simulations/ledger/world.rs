@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::replica::SERIES_OF_TARGET;
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::election::source::SourceId;
+use highlander::election::tenant_usage::TenantUsage;
 use highlander::ledger::group_ledger::{
     Admission, Answer, Batch, GroupLedger, LedgerSettings, Orphan,
 };
@@ -308,7 +309,9 @@ impl<'p> World<'p> {
         }
         let table = self.ledger.table_bytes();
         let used = MemoryUse { table, held: self.ledger.bytes() - table + self.body_bytes };
-        self.memory.change(std::mem::replace(&mut self.used, used), used);
+        // Each world is a tenant with one group, whose own use is all that counts.
+        let tenant = TenantUsage::new(&Default::default());
+        self.memory.change(&tenant, std::mem::replace(&mut self.used, used), used);
         let room = self.memory.room_for(used);
         self.ledger.set_room(room);
         let keeps_ended = self.memory.has_room_for_ended_series();
