@@ -1,7 +1,8 @@
 //! Addresses of listeners, as people type them, and which of them clash.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use crate::runtime::own_names;
 use crate::wire::http::url::redacted;
 
 /// Port of the sources' listener if only its host is given.
@@ -24,8 +25,8 @@ pub fn address(text: &str, default_port: u16) -> Result<SocketAddr, String> {
         Some(port) => format!("{}:{port}", Ipv4Addr::UNSPECIFIED),
         None => typed.to_owned(),
     };
-    let mut addresses = whole.to_socket_addrs().map_err(|error| fault(&error))?;
-    addresses.next().ok_or_else(|| fault(&"has no address"))
+    let addresses = own_names::look_up(whole).map_err(|error| fault(&error))?;
+    addresses.first().copied().ok_or_else(|| fault(&"has no address"))
 }
 
 /// Parses an IP address without a port. Also accepts `localhost` and `*`.

@@ -12,6 +12,7 @@ use crate::base::word::split_list;
 use crate::cli::Cli;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::io::etcd_client::EtcdConfig;
+use crate::runtime::own_names;
 use crate::wire::http::url::{is_host, port, redacted};
 use crate::wire::seal::{ClusterKeys, Seal};
 
@@ -156,8 +157,8 @@ fn bind(text: &str, faults: &mut Faults) -> SocketAddr {
 /// Resolves a host with an optional port to its first socket address.
 fn resolved(text: &str) -> Result<SocketAddr, String> {
     let (host, port) = host_and_port(text).ok_or("is no address")?;
-    let mut found = (host.as_str(), port).to_socket_addrs().map_err(|error| error.to_string())?;
-    found.next().ok_or_else(|| "has no address".to_owned())
+    let found = own_names::look_up((host.as_str(), port)).map_err(|error| error.to_string())?;
+    found.first().copied().ok_or_else(|| "has no address".to_owned())
 }
 
 /// Parses the comma-separated list of `--cluster-connect`.

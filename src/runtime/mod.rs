@@ -9,6 +9,7 @@ pub mod driver;
 pub mod log;
 pub mod metrics;
 pub mod named_file;
+pub mod own_names;
 pub mod pending_replies;
 pub mod planted_panic;
 pub mod process;
