@@ -1018,6 +1018,15 @@ fn a_standby_that_is_awaited_is_taken_at_a_full_table_and_its_new_series_go_with
 }
 
 #[test]
+fn at_a_full_table_no_new_series_of_a_standby_goes_ahead_of_the_promoted_source() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    assert!(scene.push(A, 64).is_none() && scene.poll_at(64).is_none());
+    scene.ledger.set_room(Room::Full);
+    let ahead = [sample(7, 52), sample(8, 66)];
+    assert!(matches!(scene.ledger.on_request(B, &ahead, scene.now), Admission::Full));
+}
+
+#[test]
 fn at_a_full_table_the_promoted_source_is_not_refused_for_a_standby_that_is_refused_too() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     while scene.ledger.poll_released().is_some() {}

@@ -38,8 +38,8 @@ pub(super) struct Obstacles {
     own_samples: usize,
     /// The number of samples that another source has already gone past in their series.
     overtaken_samples: usize,
-    /// A series is not in the table yet.
-    has_unknown_series: bool,
+    /// The newest timestamp in the series that are not in the table yet.
+    newest_unknown: Option<i64>,
     /// A series that can hold no more of the promoted source is being filled after its absence.
     gap: bool,
     /// Such a series begins with a sample of this source that the endpoints have refused.
@@ -152,8 +152,21 @@ impl GroupLedger {
             return Some(Admission::Ahead);
         }
         let lacks_room = self.room >= Room::Short
-            && (self.role == LedgerRole::Follows || self.would_hold(source, position, met, now));
+            && (self.role == LedgerRole::Follows
+                || self.would_hold(source, position, met, now)
+                || self.would_overtake(source, met));
         lacks_room.then_some(Admission::Full)
+    }
+
+    /// Returns whether a standby's samples would be sent without a table entry, and ahead of the promoted
+    /// source's. The storage would then reject that source's request.
+    fn would_overtake(&self, source: Slot, met: Obstacles) -> bool {
+        let promoted = self.sources.promoted_in_seat_of(source).map(|it| &self.sources[it]);
+        self.room == Room::Full
+            && met
+                .newest_unknown
+                .zip(promoted)
+                .is_some_and(|(time, it)| it.watermark() <= Some(time))
     }
 
     /// Returns whether a standby's request would occupy memory for longer than the endpoints take
@@ -163,7 +176,7 @@ impl GroupLedger {
             && (met.own_samples > 0
                 || !self.is_furthest_behind(source, position)
                 || self.outage.is_ongoing()
-                || self.room == Room::Full && met.has_unknown_series)
+                || self.room == Room::Full && met.newest_unknown.is_some())
     }
 
     /// Returns whether held samples may wait for a standby's request, and not for the endpoints.
@@ -195,7 +208,8 @@ impl GroupLedger {
         self.held.add_work_done(samples.len());
         for sample in samples {
             let Some(index) = self.table.find_next(&mut trail, sample.series) else {
-                (met.has_unknown_series, met.has_free_sample) = (true, true);
+                met.newest_unknown = met.newest_unknown.max(Some(time_of(sample)));
+                met.has_free_sample = true;
                 continue;
             };
             let (series, time) = (&self.table[index], time_of(sample));
