@@ -9,6 +9,7 @@
 //! | `F`, `f`, `_`, `#` | has failed, with a stale marker or without; is skipped; the replica sends nothing at all |
 //! | `n`, `N` | is of another target in this one's place; with the stale markers of this one |
 //! | `c`, `t`, `w` | has a counter of its own; an exporter's own timestamp; a value, and no `up` at all |
+//! | `u`, `o` | has a rule's result, which names no target; is a ruler's, which names the target and has no `up` |
 //! | `L` | also has the value of five rounds ago |
 //! | `r`, `R` | has a value that the storage refuses for a while, or for ever |
 
@@ -36,6 +37,8 @@ fn scrape(sign: u8, second: i64) -> Vec<Sample> {
         b'c' => vec![Sample { role: Role::Counter, value: total, ..own }, up],
         b't' => vec![value(SERIES, second / 16 * 16 - 1 - second / 16 * 5 % 7), up],
         b'w' => return vec![without_target(own)],
+        b'u' => vec![without_target(own), up],
+        b'o' => return vec![own],
         b'L' => vec![value(SERIES, second - 80), own, up],
         _ => panic!("no such sign"),
     };
@@ -298,6 +301,38 @@ fn a_fill_that_has_failed_waits_for_its_next_attempt() {
     let replica_b = "v r v";
     let is_stored = "a b a";
     check(Reason::AwaitsRetry, [replica_a, replica_b], is_stored);
+}
+
+#[test]
+fn the_result_of_a_rule_that_only_the_standby_has_is_not_stored() {
+    let replica_a = ". . . .";
+    let replica_b = ". u u u";
+    let is_stored = "- - - -";
+    check(Reason::Absent, [replica_a, replica_b], is_stored);
+}
+
+#[test]
+fn a_series_that_a_restart_has_renamed_is_ended_after_the_fill() {
+    let replica_a = "v # . .";
+    let replica_b = "v v v v";
+    let is_stored = "a b! - -";
+    check(Reason::OwnMarker, [replica_a, replica_b], is_stored);
+}
+
+#[test]
+fn the_series_of_a_ruler_are_stored_though_they_name_a_target_of_the_promoted_source() {
+    let replica_a = ". . .";
+    let replica_b = "o o o";
+    let is_stored = "b b b";
+    check(Reason::Preferred, [replica_a, replica_b], is_stored);
+}
+
+#[test]
+fn a_target_that_the_replicas_differ_in_for_over_a_window_is_filled_in_from_its_first_scrape() {
+    let replica_a = "n n n n";
+    let replica_b = "n v v v";
+    let is_stored = "- b b b";
+    check(Reason::OnlyTarget, [replica_a, replica_b], is_stored);
 }
 
 #[test]

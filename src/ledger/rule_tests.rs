@@ -1,4 +1,6 @@
 //! Scenes of whole scrapes. `a` is promoted and scrapes at 0, 16, 32, and `b` at 4, 20, 36.
+//!
+//! These scenes need several series, odd timestamps or a delay. The others are timelines in `reason_tests.rs`.
 
 use std::collections::BTreeMap;
 
@@ -192,15 +194,6 @@ fn a_target_that_crashes_for_both_or_has_just_ended_is_no_fault_of_a_replica_and
 }
 
 #[test]
-fn the_result_of_a_rule_that_only_the_standby_has_is_not_stored() {
-    let pair = Pair::play(|source, round, second| {
-        let own = (source == B && round >= EVENT).then(|| without_target(value(8, second)));
-        [value(UP, second), value(7, second)].into_iter().chain(own).collect()
-    });
-    assert_eq!((pair.seconds(8, 9), pair.filled_and_missed()), (String::new(), (0, 0)));
-}
-
-#[test]
 fn a_failed_scrape_is_filled_whole_and_a_series_that_only_the_fill_had_is_ended() {
     let pair = Pair::play(|source, round, second| match source {
         A if round == EVENT => vec![marker(7, second), marker(8, second), down(second)],
@@ -209,18 +202,6 @@ fn a_failed_scrape_is_filled_whole_and_a_series_that_only_the_fill_had_is_ended(
     });
     assert_eq!([UP, 7].map(|it| pair.seconds(it, 3)), ["112 132 144"; 2]);
     assert_eq!([pair.seconds(8, 3), pair.seconds(9, 9)], ["112 128! 144", "132 143.999!"]);
-}
-
-#[test]
-fn a_series_of_a_lost_shard_is_owed_and_one_that_a_restart_has_renamed_is_not() {
-    for (has_restarted, expected) in [(false, "112 132 148 164 180"), (true, "112 132 143.999!")] {
-        let pair = Pair::play(|source, round, second| match source {
-            A if round == EVENT && has_restarted => Vec::new(),
-            A if round >= EVENT => vec![value(UP, second)],
-            _ => vec![value(7, second), value(UP, second)],
-        });
-        assert_eq!(pair.seconds(7, 5), expected);
-    }
 }
 
 #[test]
@@ -350,15 +331,6 @@ fn a_pushgateway_that_only_the_standby_reaches_is_stored_though_its_series_name_
     assert_eq!(pair.seconds(8, 4), "116 132 148 164");
 }
 
-#[test]
-fn the_series_of_a_ruler_are_stored_though_they_name_a_target_of_the_promoted_source() {
-    let pair = Pair::play(|source, _, second| match source {
-        A => vec![value(UP, second), value(7, second)],
-        _ => vec![value(8, second)],
-    });
-    assert_eq!(pair.seconds(8, 4), "116 132 148 164");
-}
-
 /// Returns a scrape of nine targets that both replicas have.
 fn common_targets(second: i64) -> impl Iterator<Item = Sample> {
     (10..19).map(move |it| of_target(it, value(UP, second)))
@@ -396,11 +368,6 @@ fn a_rollout_is_stored_as_the_promoted_source_sees_it_whichever_replica_it_reach
         let marker = pair.stored.iter().find(|it| it.0.kind == Kind::StaleMarker);
         assert!(marker.is_some_and(|it| it.1.0 as i64 <= 1000 * (change + 32)), "{marker:?}");
     }
-}
-
-#[test]
-fn a_target_that_the_replicas_differ_in_for_over_a_window_is_filled_in_from_its_first_scrape() {
-    assert_eq!(rollout([ROUNDS, EVENT]).seconds(37, 3), "132 148 164");
 }
 
 #[test]
