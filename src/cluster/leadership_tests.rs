@@ -103,6 +103,16 @@ fn nobody_leads_before_it_has_settled() {
 }
 
 #[test]
+fn a_lone_node_takes_no_group_from_a_leader_whose_status_comes_before_its_membership() {
+    let (name, mut lone) = (group_of(1), one(1, 1, LeaseRequirement::NotRequired));
+    lone.on_status(status(&name, 3, 2), NOW);
+    lone.on_group_added(&name, NOW);
+    assert_ne!(lone.leader(&name), GroupLeader::ThisNode);
+    lone.on_time(NOW.after(CLAIM_TIMEOUT.times(2)));
+    assert_eq!(lone.leader(&name), GroupLeader::ThisNode, "that leader has never joined");
+}
+
+#[test]
 fn the_incumbent_stays_whoever_comes() {
     let name = group_of(2);
     let mut one = one(1, 1, LeaseRequirement::NotRequired);
