@@ -41,8 +41,8 @@ pub struct Cli {
     #[argh(option, arg_name = "file")]
     pub admin_web_config: Option<String>,
 
-    /// endpoint; its path is put before the request's, its query is joined to it; none: a trial that stores nothing
-    /// (default http://localhost:9090)
+    /// endpoint; a write path replaces the request's, and any other is put before it; the queries are joined; none:
+    /// a trial that stores nothing (default http://localhost:9090)
     #[argh(option, short = 'r', arg_name = "url")]
     pub remote: Option<String>,
 
@@ -173,7 +173,7 @@ pub struct Cli {
     #[argh(option, arg_name = "size")]
     pub max_decoded: Option<String>,
 
-    /// a promoted source whose newest sample is older than this gives way to a fresher one (default
+    /// a promoted source whose newest scrape is older than this gives way to a fresher one (default
     /// never)
     #[argh(option, arg_name = "duration")]
     pub max_lag: Option<String>,

@@ -14,7 +14,16 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Sources", &["--source-", "--replica-", "--group-", "--tenant-", "--trust"]),
     (
         "Failover and filling in",
-        &["--health-", "--merge", "--hold-", "--max-lag", "--min-", "--state"],
+        &[
+            "--health-",
+            "--merge",
+            "--hold-",
+            "--max-lag",
+            "--min-",
+            "--state",
+            "--gap-",
+            "--failback-",
+        ],
     ),
     ("Limits", &["--max-"]),
     ("Cluster", &["--cluster-"]),

@@ -41,7 +41,7 @@ counters! {
         "Requests of which samples went to the endpoints at once, and that got their answer.",
     ForwardedBytes = "highlander_forwarded_bytes_total": "Body bytes of those.",
     Standby = "highlander_requests_standby_total":
-        "Requests of a standby that are not remote write, read and answered 204.",
+        "Requests of a standby that are discarded: other protocols, or any with --merge off.",
     StandbyBytes = "highlander_standby_bytes_total": "Body bytes of those.",
     Held = "highlander_requests_held_total":
         "Remote write requests of which nothing went out at once: held, or covered.",
