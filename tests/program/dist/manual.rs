@@ -2,9 +2,10 @@
 //! of the program.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::process::Command;
 
-use crate::dist::{highlander, printed, read, root};
+use crate::dist::{highlander, printed, read, root, scratch};
 
 /// Long flags in a text.
 fn flags(text: &str) -> BTreeSet<&str> {
@@ -13,12 +14,30 @@ fn flags(text: &str) -> BTreeSet<&str> {
     words.collect()
 }
 
+/// Generates the manual page, and returns it as groff shows it. A warning fails the test.
+fn manual() -> String {
+    let mut script = Command::new(root().join("dist/manual"));
+    let output = script.arg(env!("CARGO_BIN_EXE_highlander")).output().expect("bash is there");
+    assert!(output.status.success() && output.stderr.is_empty(), "{}", printed(&output));
+    let page = scratch("manual").join("highlander.1");
+    fs::write(&page, output.stdout).expect("it can be written");
+    let output =
+        Command::new("groff").args(["-man", "-ww", "-Tascii", "-P-cbou"]).arg(page).output();
+    let output = output.expect("tests/install brings groff");
+    assert!(output.status.success() && output.stderr.is_empty(), "{}", printed(&output));
+    printed(&output)
+}
+
+/// Removes the characters in which the layouts of help and manual differ.
+fn without_layout(text: &str) -> String {
+    text.replace([' ', '\n', '<', '>', ':'], "")
+}
+
 #[test]
-fn the_manual_has_each_flag_and_command_that_help_names_and_no_other() {
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs bash and groff")]
+fn the_manual_has_each_line_of_help_and_no_other_flag() {
     let (code, help) = highlander(&["--help"]);
     assert_eq!(code, Some(0), "{help}");
-    let manual = read("dist/highlander.1").replace("\\-", "-");
-    let plain = manual.replace("\\fB", "").replace("\\fR", "");
     let commands = help.split("Commands:").nth(1).expect("help names the commands");
     let commands = commands.lines().filter_map(|line| line.strip_prefix("  "));
     let commands: Vec<_> = commands
@@ -26,19 +45,20 @@ fn the_manual_has_each_flag_and_command_that_help_names_and_no_other() {
         .filter_map(|line| line.split(' ').next())
         .collect();
     assert!(commands.len() >= 2, "{commands:?}");
-    let helps: Vec<String> = commands.iter().map(|it| highlander(&[it, "--help"]).1).collect();
-    let mut known = flags(&help);
-    known.extend(helps.iter().flat_map(|help| flags(help)));
-    let explained = flags(&plain);
-    assert!(known.len() > 40, "only {} flags were read", known.len());
-    assert_eq!(known, explained);
-    for command in commands {
-        let is_explained = manual.contains(&format!(".TP\n.B {command}\n"))
-            || manual.contains(&format!(".TP\n.BI {command} "));
-        assert!(is_explained, "{command}");
+    let begin = help.find("Listeners:").expect("help names the flags");
+    let end = help.find("Commands:").expect("help names the commands");
+    let mut helps = help[begin..end].to_owned();
+    helps.extend(commands.iter().map(|it| highlander(&[it, "--help"]).1));
+
+    let manual = manual();
+    assert!(flags(&helps).len() > 40, "{helps}");
+    assert_eq!(flags(&helps), flags(&manual));
+    let text = without_layout(&manual);
+    for line in helps.lines().filter(|line| !["Arguments:", "Flags:"].contains(line)) {
+        assert!(text.contains(&without_layout(line.trim_start_matches("Usage:"))), "{line}");
     }
-    for flag in known {
-        assert!(manual.contains(&format!("\\fB{flag}\\fR")), "{flag} has no paragraph");
+    for section in ["SIGNALS", "EXIT STATUS", "FILES"] {
+        assert!(manual.lines().any(|line| line == section), "{section}");
     }
 }
 
@@ -58,7 +78,7 @@ fn defaults(help: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn the_page_and_the_manual_have_the_defaults_that_help_names() {
+fn the_page_has_the_defaults_that_help_names() {
     let defaults = defaults(&highlander(&["--help"]).1);
     assert!(defaults.len() > 40, "only {} flags were read", defaults.len());
     assert_eq!(defaults["--remote-timeout"], "30s");
@@ -83,21 +103,6 @@ fn the_page_and_the_manual_have_the_defaults_that_help_names() {
         (flag.clone(), (key, default.clone()))
     });
     assert_eq!(rows, expected.collect());
-
-    let manual = read("dist/highlander.1").replace("\\-", "-");
-    for (flag, default) in defaults.iter().filter(|(_, default)| !default.is_empty()) {
-        let is_it = |part: &&str| {
-            part.lines().next().is_some_and(|it| it.contains(&format!("\\fB{flag}\\fR")))
-        };
-        // `ctl` has an `--admin` of its own.
-        let parts: Vec<String> =
-            manual.split(".TP\n").filter(is_it).map(|part| part.replace('\n', " ")).collect();
-        let has_it = |part: &String| {
-            part.contains(&format!("(default {default})"))
-                || part.contains(&format!("(default: {default})"))
-        };
-        assert!(parts.iter().any(has_it), "{flag}: the manual does not say (default {default})");
-    }
 }
 
 #[test]
@@ -143,13 +148,4 @@ fn bash_completes_flags_commands_and_acts() {
         assert_eq!(printed(&output).trim(), expected, "{typed}");
     }
     assert_eq!(highlander(&["completions", "csh"]).0, Some(2));
-}
-
-#[test]
-#[cfg_attr(not(feature = "all-tests"), ignore = "needs groff")]
-fn groff_has_nothing_against_the_manual() {
-    let page = root().join("dist/highlander.1");
-    let output = Command::new("groff").args(["-man", "-ww", "-z"]).arg(page).output();
-    let output = output.expect("tests/install brings groff");
-    assert!(output.status.success() && printed(&output).is_empty(), "{}", printed(&output));
 }
