@@ -83,7 +83,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     container:
-      # This Debian decides the oldest glibc that the binary runs with. Buildah needs mounts.
+      # The released image gets the libraries of this Debian. Buildah needs mounts.
       image: rust:1.95.0-bookworm
       options: --privileged
     steps:
@@ -96,6 +96,11 @@ jobs:
       - name: Update the packages that the image copies
         run: apt-get update && apt-get install -y libc6 libgcc-s1 ca-certificates
       - run: cargo test --locked
+      # dist/build fetches an old glibc with it.
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: dist/release target/dist
       - name: Run the released binary
         run: target/release/highlander demo
