@@ -68,7 +68,7 @@ fn answer(got: &Got, document: &Value) -> Page {
 /// A document of a healthy node without groups.
 pub fn empty() -> Value {
     json!({
-        "version": "0.1.0", "now": now_ms(), "up": 1000, "ready": true, "wrong": [], "groups": [],
+        "version": env!("CARGO_PKG_VERSION"), "now": now_ms(), "up": 1000, "ready": true, "wrong": [], "groups": [],
         "verdict": mark("well", "all is well"), "losses": [], "missing": mark("well", "No loss is known"), "trial": false,
         "samples": { "received": 0, "text": "No samples are counted yet." }, "filled": { "most": [], "text": "" },
         "handovers": [], "endpoints": [], "hold": { "bytes": 0, "limit": 1 }, "cluster": null, "cores": [],
