@@ -10,6 +10,7 @@
 
 mod admission;
 mod beginning;
+mod decision_cache;
 mod dispatch;
 mod failures;
 mod fast_path;

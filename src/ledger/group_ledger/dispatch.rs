@@ -1,5 +1,6 @@
 //! Builds batches of the samples that may be sent, and handles the endpoints' responses.
 
+use super::decision_cache::DecisionCache;
 use super::{Answer, Batch, GroupLedger, LimitKind, Push, minute_of};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
@@ -91,6 +92,7 @@ impl GroupLedger {
         self.held.add_work_done(count);
         // A small sender's backlog has many rounds of a few series per request: visit each once.
         let (mut seen, mut with_late) = (Vec::new(), Vec::new());
+        let cache = &mut DecisionCache::default();
         for link in (0..count as u32).map(|place| Link { request: index, place }) {
             let HeldSample { state, series, .. } = self.held[link];
             // Also visit the series of settled samples: another source's held sample may have been
@@ -104,7 +106,7 @@ impl GroupLedger {
                 && self.table[series].flight.mark_visited()
             {
                 seen.push(series);
-                self.advance(series, Lane::InOrder, Some((index, &mut places)), now);
+                self.advance(series, Lane::InOrder, Some((index, &mut places)), cache, now);
                 with_late.extend(self.has_late(series).then_some(series));
             }
         }
@@ -113,7 +115,13 @@ impl GroupLedger {
         let may_add_late = places.is_empty()
             && (trigger == Trigger::Poll || self.settings.out_of_order == OutOfOrder::Allowed);
         for series in with_late {
-            self.advance(series, Lane::Late, may_add_late.then_some((index, &mut places)), now);
+            self.advance(
+                series,
+                Lane::Late,
+                may_add_late.then_some((index, &mut places)),
+                cache,
+                now,
+            );
         }
         if places.is_empty() {
             return None;
@@ -206,9 +214,11 @@ impl GroupLedger {
         &mut self,
         index: SeriesIndex,
         (first, stored): (Link, Stored),
+        cache: &mut DecisionCache,
         now: Millis,
     ) -> Next {
-        let mut next = self.next(index, (first, stored), now);
+        let mut next =
+            cache.decide(self, index, (first, stored), || self.next(index, (first, stored), now));
         match next {
             Next::Goes(link, _, Reason::Overtakes) => self.held[link].turn = Turn::Overtaking,
             Next::Waits { link, due, reason: Reason::AwaitsRetry, .. } => {
@@ -216,6 +226,7 @@ impl GroupLedger {
             }
             Next::Waits { awaited, reason: Reason::WaitEnded, .. } => {
                 awaited.into_iter().for_each(|(source, _)| self.leave_behind(source));
+                cache.clear();
                 let hurried =
                     Rule { is_hurried: true, ..self.rule(index, stored) }.next(first, now);
                 next = self.overruled(index, (first, stored), hurried);
@@ -235,6 +246,7 @@ impl GroupLedger {
         index: SeriesIndex,
         lane: Lane,
         mut batch: Option<(RequestIndex, &mut Vec<u32>)>,
+        cache: &mut DecisionCache,
         now: Millis,
     ) {
         if self.table[index].flight.is_in_flight() {
@@ -244,11 +256,12 @@ impl GroupLedger {
             && self.has_moved_on(link)
         {
             self.forget(link.request, now);
+            cache.clear();
         }
         let (mut first, mut stored) = (self.first_in(index, lane), self.table[index].stored());
         let (mut goes, mut overtakes) = (false, false);
-        loop {
-            match (self.take_next(index, (first, stored), now), &mut batch) {
+        while first != Link::NONE {
+            match (self.take_next(index, (first, stored), cache, now), &mut batch) {
                 (Next::Nothing, _) => break,
                 (Next::Goes(link, ..), _) if lane == Lane::Late && goes && !self.is_late(link) => {
                     break;
@@ -276,7 +289,8 @@ impl GroupLedger {
                     if self.held[link].turn == Turn::Overtaking {
                         self.held[link].turn = Turn::InOrder;
                     }
-                    break self.held.set_ready(link.request);
+                    self.held.set_ready(link.request);
+                    break;
                 }
                 // The rule skips this sample on the assumption that the batch will be stored. The
                 // storage may refuse the batch, so keep the sample, and go on to the next one.
@@ -299,7 +313,8 @@ impl GroupLedger {
                     first = self.first_in(index, lane);
                 }
                 (Next::Waits { link, awaited, due, .. }, _) => {
-                    break self.held[link.request].on_waiting(awaited, due);
+                    self.held[link.request].on_waiting(awaited, due);
+                    break;
                 }
             }
         }
@@ -437,13 +452,17 @@ impl GroupLedger {
 
     /// Re-examines series whose samples were just settled or marked for a retry.
     fn reexamine_series(&mut self, series: Vec<SeriesIndex>, now: Millis) {
+        let cache = &mut DecisionCache::default();
         for index in series {
             self.table[index].minute = minute_of(now);
+            if self.table[index].held == Link::NONE {
+                continue;
+            }
             self.drop_covered(index, now);
             if self.role == LedgerRole::Leads {
-                self.advance(index, Lane::InOrder, None, now);
+                self.advance(index, Lane::InOrder, None, cache, now);
                 if self.has_late(index) {
-                    self.advance(index, Lane::Late, None, now);
+                    self.advance(index, Lane::Late, None, cache, now);
                 }
             }
         }

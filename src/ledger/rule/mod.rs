@@ -117,6 +117,16 @@ enum Verdict {
 }
 
 impl Next {
+    /// Returns the same decision about another sample.
+    pub fn about(mut self, other: Link) -> Next {
+        if let Next::Goes(link, ..) | Next::Passed { link, .. } | Next::Waits { link, .. } =
+            &mut self
+        {
+            *link = other;
+        }
+        self
+    }
+
     /// Returns the sample that the decision is about, and the reason.
     pub fn subject(self) -> Option<(Link, Reason)> {
         match self {

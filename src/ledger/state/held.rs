@@ -60,7 +60,7 @@ impl State {
 }
 
 /// The ledger's record of one sample of a held request. Its value stays in the request body.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldSample {
     pub time: i64,
     /// The next held sample of the same series, in timestamp order.
@@ -81,6 +81,14 @@ pub struct HeldSample {
     /// The rule has chosen a newer sample over this one, so it cannot fill a gap.
     pub is_passed_over: bool,
     pub turn: Turn,
+}
+
+impl HeldSample {
+    /// Returns whether two samples differ only in their series.
+    #[inline(always)]
+    pub fn is_like(&self, other: &HeldSample) -> bool {
+        *self == HeldSample { next: self.next, series: self.series, ..*other }
+    }
 }
 
 /// Whether a sample of the promoted source goes ahead of a standby's earlier ones.

@@ -87,7 +87,7 @@ pub const EXPORTED_BYTES: usize = (1 + SENDERS_MAX) * size_of::<Stamp>()
     + size_of::<PackedStoredHistory>();
 
 /// Everything that the ledger knows of one series, in one cache line.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Series {
     /// The part of the series' identity that the [table](crate::ledger::state::table) does not hold.
     pub key: u64,
@@ -176,6 +176,12 @@ impl Series {
             past: PackedStoredHistory::default(),
             flight: SendState::IDLE,
         }
+    }
+
+    /// Returns whether two series have the same history.
+    #[inline(always)]
+    pub fn is_like(&self, other: &Series) -> bool {
+        *self == Series { key: self.key, held: self.held, ..*other }
     }
 
     pub fn stored(&self) -> Stored {
@@ -408,7 +414,7 @@ struct StoredHistory {
     pub is_mixed: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct PackedStoredHistory([u8; 6]);
 
 impl StoredHistory {
