@@ -12,7 +12,7 @@ use super::{CLOCK_AHEAD_TOLERANCE_MS, GroupLedger, own_interval};
 use crate::base::time::Millis;
 use crate::ledger::rule::fast_path::FastPath;
 use crate::ledger::rule::{LedgerRole, Next};
-use crate::ledger::state::held::{HeldSample, State};
+use crate::ledger::state::held::{HeldSample, State, Turn};
 use crate::ledger::state::intervals::{IntervalEstimator, PackedInterval, Timing};
 use crate::ledger::state::link::{Link, RequestIndex};
 use crate::ledger::state::series::{SendState, Stamp};
@@ -63,17 +63,15 @@ impl ScrapeCache {
 
 impl GroupLedger {
     /// Returns the parameters of the shortcut for healthy replicas. `None` unless this node leads,
-    /// no sample awaits a retry, and the request comes from the best source or one of its replicas.
+    /// and the request is not overdue and comes from the best source or one of its replicas.
     pub(super) fn fast_path(&self, request: RequestIndex) -> Option<FastPath> {
         let (source, oldest) = (self.held[request].source, self.held[request].oldest);
         let best = self.sources.preferred_source(source, oldest);
         let is_fast_path = self.settings.uses_fast_path
             && self.role == LedgerRole::Leads
             && !self.is_closing
-            && self.refused == 0
-            && !self.has_overdue
+            && !self.held[request].is_overdue
             && self.probe.is_none()
-            && !self.held.has_long_chains()
             && self.sources[best].rank == 0
             && self.sources[best].is_live;
         let predecessor =
@@ -99,6 +97,7 @@ impl GroupLedger {
     ) -> Option<Link> {
         let (HeldSample { series, kind, scope, .. }, sample) =
             (self.held[link], self.held.stamp(link));
+        (!self.held.has_long_chain(series)).then_some(())?;
         let series = &mut self.table[series];
         let previous = series.value_before(sample).filter(|_| kind == Kind::Value)?;
         // Only `link_sample` notices an absence.
@@ -214,6 +213,8 @@ impl GroupLedger {
             it.state == State::Waiting && it.is_passed_over && it.next == link && it.time > stored
         };
         if sample.kind != Kind::Value
+            || sample.turn != Turn::InOrder
+            || self.held.has_long_chain(sample.series)
             || sample.next != Link::NONE
             || !(stored + 1..=fast_path.time_max).contains(&sample.time)
             || before.is_some_and(|it| {

@@ -304,8 +304,7 @@ impl GroupLedger {
         let (fast_path, mut unusual) = (self.fast_path(request), Vec::new());
         let (mut cache, may_span_gap) =
             (ScrapeCache::new(samples.len()), via == ArrivalRoute::Held);
-        let may_be_fast =
-            self.settings.uses_fast_path && !self.held.has_long_chains() && given_up.is_none();
+        let may_be_fast = self.settings.uses_fast_path && given_up.is_none();
         let (overlap_count_every, mut scraped) = (overlap_count_every(samples), i64::MAX);
         for link in intake_order(samples).map(|place| Link { request, place }) {
             let (series, stamp) = (self.held[link].series, self.held.stamp(link));

@@ -13,7 +13,7 @@ use crate::ledger::state::sources::{Slot, required_watermark};
 use crate::wire::remote_write::samples::Kind;
 
 /// Fast-path parameters for a request from the promoted source or one of its replicas. Applies only
-/// while this node leads and no sample awaits a retry.
+/// while this node leads.
 #[derive(Clone, Copy, Debug)]
 pub struct FastPath {
     pub source: Slot,
@@ -26,13 +26,14 @@ pub struct FastPath {
 
 impl FastPath {
     /// Returns the time of the newest stored sample and the interval, if the series qualifies for
-    /// the fast path: that sample is a value from the promoted source, and the interval is
-    /// confirmed.
+    /// the fast path: that sample is a value from the promoted source, the interval is
+    /// confirmed, and no sample awaits a retry.
     #[inline(always)]
     pub fn qualifies(self, series: &Series) -> Option<(i64, PackedInterval)> {
         let is_usual = |time: &i64| (self.time_min..=self.time_max).contains(time);
         let stored = series.stored_value_of(self.promoted).filter(is_usual)?;
-        series.estimator.is_confirmed().then(|| (stored, series.estimator.interval()))
+        (series.estimator.is_confirmed() && !series.flight.has_refused())
+            .then(|| (stored, series.estimator.interval()))
     }
 }
 

@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::time::Millis;
+use crate::ledger::state::cursors::{Cursor, Cursors};
 use crate::ledger::state::intervals::PackedInterval;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::outage::FAILING_TOLERATED;
@@ -20,8 +21,6 @@ use crate::wire::remote_write::samples::Kind;
 /// A series with more held samples than this remembers an insertion point for each source, so that
 /// inserting a backlog does not walk the whole list each time.
 pub const SHORT_CHAIN_MAX: usize = 8;
-/// Memory per cursor, including spare capacity in the map.
-const CURSOR_BYTES: usize = 32;
 /// How often in a row a request may be deferred before it is sent in pieces. Without a bound, each
 /// response would cause a scan of the whole backlog.
 const DEFERRALS_MAX: u8 = 8;
@@ -195,17 +194,6 @@ impl HeldRequest {
     }
 }
 
-/// Selects one of a source's two remembered insertion points in a series' list of held samples. It
-/// needs two because its new samples may alternate with old ones: retries, or samples that another
-/// process has sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Cursor {
-    Newer,
-    /// No insertion point, and of no source: no sample before this one awaits a retry.
-    Refused,
-    Older,
-}
-
 /// All requests of a group that still have unsettled samples, and the queue of those to examine.
 #[derive(Debug, Default)]
 pub struct HeldRequests {
@@ -217,7 +205,7 @@ pub struct HeldRequests {
     /// sent in one piece.
     deferred: BTreeMap<(SeriesIndex, RequestId), RequestIndex>,
     /// Where the last search for a source's sample ended in a long chain.
-    cursors: BTreeMap<(SeriesIndex, Slot, Cursor), Link>,
+    cursors: Cursors,
     /// A lower bound on the timestamps that the senders had reached with the held requests. `None`
     /// before the first request or scan.
     oldest_position: Option<i64>,
@@ -314,9 +302,10 @@ impl HeldRequests {
         }
     }
 
-    /// Returns whether any series holds so many samples that it has a remembered insertion point.
-    pub fn has_long_chains(&self) -> bool {
-        !self.cursors.is_empty()
+    /// Returns whether a series has held so many samples that it has a remembered insertion point.
+    #[inline(always)]
+    pub fn has_long_chain(&self, series: SeriesIndex) -> bool {
+        self.cursors.has_any(series)
     }
 
     /// Returns the samples of a series from `first` on.
@@ -436,14 +425,7 @@ impl HeldRequests {
             Some(before) => self[before].next = next,
             None => *first = next,
         }
-        let series = self[link].series;
-        let all = (series, Slot(0), Cursor::Newer)..=(series, Slot(u16::MAX), Cursor::Older);
-        while let Some((&key, _)) = self.cursors.range(all.clone()).find(|(_, it)| **it == link) {
-            match before {
-                Some(before) => _ = self.cursors.insert(key, before),
-                None => _ = self.cursors.remove(&key),
-            }
-        }
+        self.cursors.on_unlinked(self[link].series, link, before);
     }
 
     /// Returns whether a request is unpinned, and at most one in `parts` of its samples still
@@ -557,7 +539,7 @@ impl HeldRequests {
     }
 
     pub fn bytes(&self) -> usize {
-        self.bytes + self.cursors.len() * CURSOR_BYTES
+        self.bytes + self.cursors.bytes()
     }
 }
 

@@ -4,6 +4,7 @@ pub mod absence;
 pub mod clocks;
 pub mod counters;
 pub mod counts;
+pub mod cursors;
 pub mod flow;
 pub mod gaps;
 pub mod held;
