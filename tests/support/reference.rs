@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use highlander::base::time::UnixMillis;
 use highlander::wire::remote_write::error::BodyError;
-use highlander::wire::remote_write::label_cache::{Identity, LabelCache, LabelSetKey};
+use highlander::wire::remote_write::label_cache::{
+    Identity, LabelCache, LabelSetKey, PREFETCHED_MAX,
+};
 use highlander::wire::remote_write::labels::LabelSet;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
 use highlander::wire::remote_write::protocol::{Point, Protocol, STALE_MARKER};
@@ -491,7 +493,12 @@ impl LabelCache for PlainCache {
         self.0.get(&key).copied()
     }
 
-    fn prefetch(&self, _: &[LabelSetKey]) {}
+    fn find_most(
+        &mut self,
+        keys: &[LabelSetKey; PREFETCHED_MAX],
+    ) -> [Option<Identity>; PREFETCHED_MAX] {
+        keys.map(|key| self.find(key))
+    }
 
     fn add(&mut self, key: LabelSetKey, identity: Identity) {
         assert!(self.0.insert(key, identity).is_none(), "a series is added once");

@@ -139,6 +139,7 @@ impl GroupLedger {
 
     /// Returns whether a sample is older than the stored one, and not merely sent out of order by
     /// the promoted source itself.
+    #[inline(always)]
     fn is_late(&self, link: Link) -> bool {
         let (sample, source) = (&self.held[link], self.held[link.request].source);
         self.table[sample.series].stored().is_past(self.held.stamp(link))
@@ -150,6 +151,7 @@ impl GroupLedger {
     }
 
     /// Returns the oldest held sample of a series in this lane.
+    #[inline(always)]
     fn first_in(&self, index: SeriesIndex, lane: Lane) -> Link {
         let mut chain = self.held.chain(self.table[index].held);
         chain.find(|it| lane == Lane::Late || !self.is_late(*it)).unwrap_or(Link::NONE)
@@ -359,6 +361,7 @@ impl GroupLedger {
         }
         self.held.add_work_done(places.len());
         self.held.resume_deferred(request, &places);
+        self.prefetch(places.iter().map(|it| self.held[request].samples[*it as usize].series));
         let fast_path = self
             .fast_path(request)
             .filter(|fast_path| answer == Answer::Stored && fast_path.source == fast_path.promoted)

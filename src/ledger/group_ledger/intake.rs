@@ -21,7 +21,6 @@ use crate::ledger::state::progress::Tail;
 use crate::ledger::state::retries::{Fingerprint, Retry};
 use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::{Slot, required_watermark};
-use crate::ledger::state::table::{EntryPredictor, PREFETCHED_MAX};
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
 
@@ -377,23 +376,13 @@ impl GroupLedger {
         minute: u8,
     ) -> FoundSamples {
         let (mut untracked, mut is_retry, mut has_repeats) = (Vec::new(), false, false);
-        let (mut trail, mut missed, mut prefetched) = (EntryPredictor::default(), u32::MAX, 0);
-        let found = samples.iter().enumerate().map(|(place, sample)| {
+        let entries = self.table.find_all(samples);
+        self.prefetch(entries.iter().copied());
+        let found = samples.iter().zip(entries).enumerate().map(|(place, (sample, entry))| {
             let place = place as u32;
-            let series = self.table.guess(&mut trail, sample.series).or_else(|| {
-                // One wrong prediction of the table entry means that the next target begins. Two in
-                // a row mean new series, or a sender that shards differently, so prefetch the
-                // entries.
-                if std::mem::replace(&mut missed, place + 1) == place && place >= prefetched {
-                    self.table.prefetch(samples[place as usize..].iter().map(|it| it.series));
-                    prefetched = place + PREFETCHED_MAX as u32;
-                }
-                let found = match may_grow {
-                    true => Some(self.table.find_or_add(sample.series)),
-                    false => self.table.find(sample.series),
-                };
-                found.inspect(|it| trail.on_found(it.0 as usize))
-            });
+            let series = Some(entry)
+                .filter(|it| *it != SeriesIndex::NONE)
+                .or_else(|| may_grow.then(|| self.table.find_or_add(sample.series)));
             let held =
                 self.held_sample(source, sample, series.unwrap_or(SeriesIndex::NONE), minute);
             let Some(series) = series.map(|it| &mut self.table[it]) else {
@@ -407,6 +396,14 @@ impl GroupLedger {
             held
         });
         FoundSamples { samples: found.collect(), untracked, is_retry, has_repeats }
+    }
+
+    /// Loads the counter and the first held sample of each series. In a loop this short, the cache misses overlap.
+    pub(super) fn prefetch(&self, entries: impl Iterator<Item = SeriesIndex>) {
+        for index in entries.filter(|it| *it != SeriesIndex::NONE) {
+            let first = self.table[index].held.some().map(|it| self.held[it].time);
+            std::hint::black_box((first, self.counters.is_per_replica(index)));
+        }
     }
 
     #[inline(always)]

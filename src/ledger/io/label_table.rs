@@ -38,6 +38,8 @@ const NUMBER_BITS: u32 = 25;
 const ENTRIES_MAX: usize = (1 << NUMBER_BITS) - CHUNK_ENTRIES;
 /// Memory per cached series: an entry, and its one and a half slots in the index.
 const ENTRY_BYTES: usize = size_of::<Entry>() + 3 * size_of::<AtomicU32>() / 2;
+/// Nine keys in ten are within so many slots of their first one.
+const NEAR_SLOTS: usize = 4;
 /// Slots of the index in the smallest page of memory.
 const SLOTS_PER_PAGE: usize = 4096 / size_of::<AtomicU32>();
 
@@ -228,13 +230,35 @@ impl LabelCache for OpenTable<'_> {
     }
 
     /// Loads the slots, and then their entries. Without a branch between them, their cache misses overlap.
-    fn prefetch(&self, keys: &[LabelSetKey]) {
-        let mut slots = [0; PREFETCHED_MAX];
-        for (slot, key) in slots.iter_mut().zip(keys) {
-            *slot = self.table.index[self.table.home(*key)].load(Ordering::Relaxed);
-        }
-        let entries = slots.iter().filter_map(|slot| self.table.entry(slot_entry_number(*slot)));
-        std::hint::black_box(entries.fold(0, |all, it| all ^ it.check.load(Ordering::Relaxed)));
+    fn find_most(
+        &mut self,
+        keys: &[LabelSetKey; PREFETCHED_MAX],
+    ) -> [Option<Identity>; PREFETCHED_MAX] {
+        let table = &**self.table;
+        let near = keys.map(|key| {
+            let slots = table.index[table.home(key)..].first_chunk();
+            slots.map_or([0; NEAR_SLOTS], |it| it.each_ref().map(|it| it.load(Ordering::Relaxed)))
+        });
+        let numbers: [usize; PREFETCHED_MAX] = std::array::from_fn(|place| {
+            let choose = |later, slot: &u32| {
+                std::hint::select_unpredictable(
+                    slot >> NUMBER_BITS == key_tag(keys[place]),
+                    *slot,
+                    later,
+                )
+            };
+            slot_entry_number(near[place].iter().rfold(0, choose))
+        });
+        let entries = numbers.map(|it| table.entry(it));
+        std::hint::black_box(
+            entries.iter().flatten().fold(0, |all, it| all ^ it.check.load(Ordering::Relaxed)),
+        );
+        let found = std::array::from_fn(|place| entries[place]?.identity_of(keys[place]));
+        found
+            .iter()
+            .rposition(Option::is_some)
+            .inspect(|last| self.cursor.trail.on_found(numbers[*last]));
+        found
     }
 
     fn add(&mut self, key: LabelSetKey, identity: Identity) {
@@ -302,8 +326,13 @@ mod tests {
         all: &[(LabelSetKey, Identity)],
     ) -> [usize; 2] {
         let (mut open, mut counts) = (table.open(cursor), [0; 2]);
+        for some in all.as_chunks().0.iter().take(10) {
+            let found = table.open(&mut Cursor::default()).find_most(&some.map(|it| it.0));
+            assert!(
+                found.iter().zip(some).all(|(found, it)| found.is_none_or(|found| found == it.1))
+            );
+        }
         for (key, identity) in all {
-            open.prefetch(&[*key]);
             let guessed = open.guess(*key);
             match guessed.or_else(|| open.find(*key)) {
                 Some(found) => {

@@ -546,12 +546,14 @@ impl HeldRequests {
 impl std::ops::Index<RequestIndex> for HeldRequests {
     type Output = HeldRequest;
 
+    #[inline(always)]
     fn index(&self, index: RequestIndex) -> &HeldRequest {
         self.all[index.0 as usize].as_ref().expect("a request is held until its last sample ends")
     }
 }
 
 impl std::ops::IndexMut<RequestIndex> for HeldRequests {
+    #[inline(always)]
     fn index_mut(&mut self, index: RequestIndex) -> &mut HeldRequest {
         self.all[index.0 as usize].as_mut().expect("a request is held until its last sample ends")
     }
@@ -560,12 +562,14 @@ impl std::ops::IndexMut<RequestIndex> for HeldRequests {
 impl std::ops::Index<Link> for HeldRequests {
     type Output = HeldSample;
 
+    #[inline(always)]
     fn index(&self, link: Link) -> &HeldSample {
         &self[link.request].samples[link.place as usize]
     }
 }
 
 impl std::ops::IndexMut<Link> for HeldRequests {
+    #[inline(always)]
     fn index_mut(&mut self, link: Link) -> &mut HeldSample {
         &mut self[link.request].samples[link.place as usize]
     }

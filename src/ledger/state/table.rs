@@ -11,12 +11,15 @@
 
 use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::Series;
+use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
 
 /// The number of partitions of the hash index. Each is grown and swept on its own.
 pub const PARTS: usize = 256;
 /// Look-ups to prefetch together, so that their cache misses overlap.
-pub const PREFETCHED_MAX: usize = 32;
+const PREFETCHED_MAX: usize = 32;
+/// Nine series in ten are within so many slots of their first one.
+const NEAR_PLACES: usize = 4;
 /// Marks a free entry in [`SeriesTable::series_id_upper_halves`]. Real values use only 40 bits.
 pub const FREE: u64 = u64::MAX;
 /// Entries that are allocated together: 1 MiB. Blocks of up to half that share the allocator's pages
@@ -107,18 +110,53 @@ impl SeriesTable {
         self.guess(trail, id).or_else(|| self.find(id).inspect(|it| trail.on_found(it.0 as usize)))
     }
 
-    /// Prefetches the index slots of these series, and then their entries. The loads have no branch
-    /// between them, so their cache misses overlap.
-    pub fn prefetch(&self, ids: impl Iterator<Item = SeriesId>) {
-        let mut entries = [SeriesIndex::NONE; PREFETCHED_MAX];
-        for (entry, (part, tag, _)) in entries.iter_mut().zip(ids.map(split)) {
-            let part = &self.parts[part];
-            let [home, next] =
-                [0, 1].map(|it| *part.places.get(part.home(tag) + it).unwrap_or(&EMPTY));
-            *entry = std::hint::select_unpredictable(home.tag == tag, home.entry, next.entry);
+    /// Finds the entries of a request's series, with [`SeriesIndex::NONE`] for unknown ones.
+    pub fn find_all(&self, samples: &[Sample]) -> Vec<SeriesIndex> {
+        let (mut found, mut trail, mut missed) =
+            (Vec::with_capacity(samples.len()), EntryPredictor::default(), usize::MAX);
+        while let Some(sample) = samples.get(found.len()) {
+            if let Some(entry) = self.guess(&mut trail, sample.series) {
+                found.push(entry);
+                continue;
+            }
+            // One wrong prediction means that the next target begins. Two in a row mean new series, or a sender
+            // that shards differently.
+            match missed == found.len() {
+                true => self.find_unordered(&samples[found.len()..], &mut found),
+                false => found.push(self.find(sample.series).unwrap_or(SeriesIndex::NONE)),
+            }
+            missed = found.len();
+            found
+                .last()
+                .filter(|it| **it != SeriesIndex::NONE)
+                .inspect(|it| trail.on_found(it.0 as usize));
         }
-        let keys = entries.iter().filter_map(|it| Some(self.entry(it.0 as usize)?.key));
-        std::hint::black_box(keys.fold(0, |all, key| all ^ key));
+        found
+    }
+
+    /// Finds the first few series by the index. Each loop is short and has no branch that depends on
+    /// its loads, so their cache misses overlap.
+    fn find_unordered(&self, samples: &[Sample], found: &mut Vec<SeriesIndex>) {
+        let samples = &samples[..samples.len().min(PREFETCHED_MAX)];
+        let (mut places, mut entries) =
+            ([[EMPTY; NEAR_PLACES]; PREFETCHED_MAX], [SeriesIndex::NONE; PREFETCHED_MAX]);
+        let ids = || samples.iter().map(|it| split(it.series));
+        for (near, (part, tag, _)) in places.iter_mut().zip(ids()) {
+            let part = &self.parts[part];
+            *near = *part.places[part.home(tag)..].first_chunk().unwrap_or(&[EMPTY; NEAR_PLACES]);
+        }
+        for ((entry, near), (_, tag, _)) in entries.iter_mut().zip(&places).zip(ids()) {
+            *entry = near.iter().fold(*entry, |entry, it| {
+                std::hint::select_unpredictable(it.tag == tag, it.entry, entry)
+            });
+        }
+        let keys = entries.map(|it| self.entry(it.0 as usize).map(|it| it.key));
+        found.extend(samples.iter().zip(entries).zip(keys).map(|((sample, entry), key)| {
+            match key == Some(split(sample.series).2) {
+                true => entry,
+                false => self.find(sample.series).unwrap_or(SeriesIndex::NONE),
+            }
+        }));
     }
 
     #[inline(always)]
@@ -391,5 +429,28 @@ mod tests {
         table.shrink();
         assert_eq!((table.chunks.len(), table.series(), table[entries[49_999]].key), (1, 100, 0));
         assert_eq!(Vec::from_iter((0..50_000).map(|it| table.find_or_add(id(it)))), entries);
+    }
+
+    #[test]
+    fn the_series_of_a_request_are_found_in_any_order_and_unknown_ones_are_not() {
+        use crate::base::time::UnixMillis;
+        use crate::wire::remote_write::samples::{Kind, Role, RoughValue, TargetId};
+        let mut table = SeriesTable::default();
+        (0..20_000).for_each(|number| _ = table.find_or_add(id(number)));
+        let sample = |number| Sample {
+            series: id(number),
+            time: UnixMillis(0),
+            target: TargetId::NONE,
+            kind: Kind::Value,
+            role: Role::Plain,
+            value: RoughValue::default(),
+        };
+        for stride in [1, 3, 12, 7919] {
+            let samples =
+                Vec::from_iter((0..2001).map(|it| sample((19_000 + it * stride) % 21_000)));
+            let expected =
+                samples.iter().map(|it| table.find(it.series).unwrap_or(SeriesIndex::NONE));
+            assert_eq!(table.find_all(&samples), Vec::from_iter(expected), "{stride}");
+        }
     }
 }

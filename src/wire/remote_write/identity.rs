@@ -59,6 +59,13 @@ pub(super) struct Identified {
     pub replica: u64,
 }
 
+/// A series that was looked up before its turn.
+struct SeriesAhead {
+    labels: Range<usize>,
+    identity: Option<Identity>,
+    cuts: Range<usize>,
+}
+
 /// Memory that an [`Identifier`] reuses from one request to the next.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
@@ -89,10 +96,14 @@ pub(super) struct Identifier<'r, 'b> {
     keys: LabelSetKeys<'r, 'b>,
     /// Sum of the hashes of the replica labels that the cache keys leave out.
     expected_replica: u64,
-    /// End offsets of the last series that the cache failed to guess, and of the last prefetched
-    /// one.
+    /// The end offset of the last series that the cache failed to guess.
     missed_end: usize,
-    prefetched_end: usize,
+    /// The next series, the first one last, if they have been looked up together.
+    ahead: Vec<SeriesAhead>,
+    /// The edits that cut their replica labels.
+    cuts_ahead: Vec<Edit>,
+    /// The hash of those labels.
+    replica_ahead: u64,
     /// The edits that remove the replica labels. `None` if a series has them in references that are
     /// not one packed field.
     pub edits: Option<Vec<Edit>>,
@@ -145,7 +156,9 @@ impl<'r, 'b> Identifier<'r, 'b> {
             keys: LabelSetKeys::new(body, hasher, settings),
             expected_replica: 0,
             missed_end: 0,
-            prefetched_end: 0,
+            ahead: Vec::new(),
+            cuts_ahead: Vec::new(),
+            replica_ahead: 0,
             edits: Some(Vec::with_capacity(edits_expected)),
         })
     }
@@ -155,6 +168,14 @@ impl<'r, 'b> Identifier<'r, 'b> {
     #[inline(always)]
     pub fn identify(&mut self, series: Range<usize>) -> (Identified, usize) {
         let Some(cache) = &mut self.cache else { return self.parse(series) };
+        if let Some(SeriesAhead { labels, identity: Some(identity), cuts }) = self.ahead.pop() {
+            debug_assert_eq!(labels.start, series.start, "series are identified in order");
+            if let Some(edits) = &mut self.edits {
+                self.cuts_ahead[cuts].iter().for_each(|cut| edits.push(*cut));
+            }
+            self.missed_end = series.end;
+            return (Identified { identity, replica: self.replica_ahead }, labels.end);
+        }
         let labels_end = series.start + guess_label_bytes(&self.body[series.clone()]);
         let key = self.keys.key(series.start..labels_end);
         match key.and_then(|key| cache.guess(key)) {
@@ -186,11 +207,11 @@ impl<'r, 'b> Identifier<'r, 'b> {
             None => self.parse_and_add(series.clone(), labels_end, key),
         };
         // One wrong guess usually means that the next target begins. Two in a row mean new series,
-        // or a sender that shards differently, so prefetch the following cache entries.
+        // or a sender that shards differently, so look the following ones up together.
         let follows_miss = series.start - self.missed_end <= SERIES_HEAD_BYTES_MAX;
         self.missed_end = series.end;
-        if follows_miss && series.end >= self.prefetched_end {
-            self.prefetch(series.end);
+        if follows_miss && self.ahead.is_empty() {
+            self.look_ahead(series.end);
         }
         identified
     }
@@ -223,17 +244,34 @@ impl<'r, 'b> Identifier<'r, 'b> {
         (identified, end_offset)
     }
 
-    /// Prefetches the cache entries of the next series, starting at offset `from`.
-    fn prefetch(&mut self, from: usize) {
+    /// Looks up the next series, starting at offset `from`.
+    fn look_ahead(&mut self, from: usize) {
+        let Some(cache) = &mut self.cache else { return };
         let (mut keys, mut fields) =
             ([LabelSetKey::default(); PREFETCHED_MAX], Fields::of(&self.body[from..]));
-        for key in &mut keys {
-            let Some(Ok((_, FieldValue::Bytes(series)))) = fields.next() else { break };
+        self.cuts_ahead.clear();
+        self.replica_ahead = self.expected_replica;
+        while self.ahead.len() < PREFETCHED_MAX
+            && let Some(Ok((number, FieldValue::Bytes(series)))) = fields.next()
+            && number == self.protocol.series_field()
+        {
             let start = self.body.len() - fields.rest().len() - series.len();
-            *key = self.keys.key(start..start + guess_label_bytes(series)).unwrap_or_default();
+            let (labels, first_cut) =
+                (start..start + guess_label_bytes(series), self.cuts_ahead.len());
+            let Some(key) = self.keys.key(labels.clone()) else { break };
+            keys[self.ahead.len()] = key;
+            self.keys.left_out().for_each(|cut| self.cuts_ahead.push(cut));
+            self.ahead.push(SeriesAhead {
+                labels,
+                identity: None,
+                cuts: first_cut..self.cuts_ahead.len(),
+            });
         }
-        self.prefetched_end = self.body.len() - fields.rest().len();
-        self.cache.iter().for_each(|cache| cache.prefetch(&keys));
+        self.ahead
+            .iter_mut()
+            .zip(cache.find_most(&keys))
+            .for_each(|(series, found)| series.identity = found);
+        self.ahead.reverse();
     }
 
     #[inline(always)]

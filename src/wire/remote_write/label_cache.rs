@@ -42,8 +42,11 @@ pub trait LabelCache {
     /// Looks a key up in the whole cache.
     fn find(&mut self, key: LabelSetKey) -> Option<Identity>;
 
-    /// Prepares for [`LabelCache::find`] of these keys.
-    fn prefetch(&self, keys: &[LabelSetKey]);
+    /// Looks several keys up at once. It may overlook some that [`LabelCache::find`] would find.
+    fn find_most(
+        &mut self,
+        keys: &[LabelSetKey; PREFETCHED_MAX],
+    ) -> [Option<Identity>; PREFETCHED_MAX];
 
     fn add(&mut self, key: LabelSetKey, identity: Identity);
 }
