@@ -287,20 +287,20 @@ impl BodyReader {
                 &opened
             }
         };
-        let message = match message {
-            Message::Whole(message) => message,
+        let (message, edits) = match message {
+            Message::Whole(message) => (&message[..], &[][..]),
             Message::InDecoder(decoded, edits) => {
-                let message = self.decoder.again(*decoded).expect("it was there a moment ago");
-                if !edits.is_empty() {
-                    edits::apply(message, edits, &mut self.edited);
-                }
-                if edits.is_empty() { message } else { &self.edited }
+                (self.decoder.again(*decoded).expect("it was there a moment ago"), &edits[..])
             }
         };
         let block = match part {
-            None => self.encoder.encode(message)?,
+            None => self.encoder.encode_edited(message, edits)?,
             Some(OwnedSelection { samples, exemplar_series, has_metadata }) => {
                 let selection = Selection { samples, exemplar_series, has_metadata: *has_metadata };
+                if !edits.is_empty() {
+                    edits::apply(message, edits, &mut self.edited);
+                }
+                let message = if edits.is_empty() { message } else { &self.edited };
                 self.encoder.encode(&select(request.protocol(), message, selection)?)?
             }
         };

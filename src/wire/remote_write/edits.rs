@@ -51,13 +51,21 @@ impl Edit {
 pub fn apply(message: &[u8], edits: &[Edit], edited: &mut Vec<u8>) {
     edited.clear();
     edited.reserve(message.len());
-    let mut copied = 0;
+    each_piece(message, edits, |piece| edited.extend_from_slice(piece));
+}
+
+/// Passes the edited message to `put`, piece by piece.
+#[inline(always)]
+pub(super) fn each_piece(message: &[u8], edits: &[Edit], mut put: impl FnMut(&[u8])) {
+    let (mut copied, mut varint) = (0, Vec::new());
     for Edit { from, to, length } in edits {
-        edited.extend_from_slice(&message[copied..*from as usize]);
+        put(&message[copied..*from as usize]);
         if *length != CUT_ONLY {
-            put_varint(edited, u64::from(*length));
+            varint.clear();
+            put_varint(&mut varint, u64::from(*length));
+            put(&varint);
         }
         copied = *to as usize;
     }
-    edited.extend_from_slice(&message[copied..]);
+    put(&message[copied..]);
 }

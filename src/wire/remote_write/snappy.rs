@@ -16,6 +16,9 @@ use std::hint::select_unpredictable;
 
 use snap::raw::{Encoder, decompress_len, max_compress_len};
 
+use super::edits::{self, Edit};
+use super::protobuf::put_varint;
+
 /// The densest element of the format is a copy of 64 bytes in 3, so a block can't grow to more than
 /// 22 times its size.
 const GROWTH_MAX: usize = 22;
@@ -98,36 +101,62 @@ fn elements_of(block: &[u8]) -> Option<&[u8]> {
     Some(&block[block.iter().position(|byte| *byte < 0x80)? + 1..])
 }
 
-/// Memory that a [`BlockEncoder`] keeps between two messages: more than for 2000 samples.
-const ENCODER_BYTES_KEPT_MAX: usize = 4 << 20;
+/// Bytes that `snap` compresses together. No copy reaches from one window into another.
+const WINDOW_BYTES: usize = 1 << 16;
 
 /// Encodes one message after the other with the same memory.
 #[derive(Debug)]
 pub struct BlockEncoder {
     encoder: Encoder,
-    /// The reused output buffer.
+    window: Vec<u8>,
+    /// The reused output buffer for one window.
     room: Vec<u8>,
 }
 
 impl Default for BlockEncoder {
     fn default() -> BlockEncoder {
-        BlockEncoder { encoder: Encoder::new(), room: Vec::new() }
+        BlockEncoder { encoder: Encoder::new(), window: Vec::new(), room: Vec::new() }
     }
 }
 
 impl BlockEncoder {
     /// Encodes a message as [`encode`] does.
     pub fn encode(&mut self, message: &[u8]) -> Result<Vec<u8>, SnappyError> {
-        let bytes = max_compress_len(message.len());
-        if bytes > ENCODER_BYTES_KEPT_MAX {
-            return encode(message);
-        }
-        if self.room.len() < bytes {
-            self.room.resize(bytes, 0);
-        }
-        let written = self.encoder.compress(message, &mut self.room);
-        let written = written.map_err(|_| SnappyError::TooLong(message.len()))?;
-        Ok(self.room[..written].to_vec())
+        self.encode_edited(message, &[])
+    }
+
+    /// Edits and compresses one window at a time. A whole edited copy would push all else out of the core's cache.
+    pub fn encode_edited(
+        &mut self,
+        message: &[u8],
+        edits: &[Edit],
+    ) -> Result<Vec<u8>, SnappyError> {
+        let bytes = message.len() - edits.iter().map(Edit::bytes_saved).sum::<usize>();
+        let declared = u32::try_from(bytes).map_err(|_| SnappyError::TooLong(bytes))?;
+        // Remote write 1.0 shrinks to a seventh or less.
+        let mut block = Vec::with_capacity(bytes / 6);
+        put_varint(&mut block, declared.into());
+        edits::each_piece(message, edits, |mut piece| {
+            while let Some((front, rest)) = piece.split_at_checked(WINDOW_BYTES - self.window.len())
+            {
+                self.window.extend_from_slice(front);
+                self.flush_window(&mut block);
+                piece = rest;
+            }
+            self.window.extend_from_slice(piece);
+        });
+        self.flush_window(&mut block);
+        Ok(block)
+    }
+
+    fn flush_window(&mut self, block: &mut Vec<u8>) {
+        self.room.resize(self.room.len().max(max_compress_len(self.window.len())), 0);
+        let written =
+            self.encoder.compress(&self.window, &mut self.room).expect("the room is large enough");
+        block.extend_from_slice(
+            elements_of(&self.room[..written]).expect("a block declares its length"),
+        );
+        self.window.clear();
     }
 }
 
@@ -282,6 +311,18 @@ mod tests {
             assert_eq!(encoder.encode(&message).as_ref(), Ok(&block));
             assert_eq!(declared_bytes(&block), Ok(message.len()));
             assert_eq!(decode(&block, 8 * LIMIT), Ok(message));
+        }
+    }
+
+    #[test]
+    fn edits_at_the_border_of_a_window_give_the_block_of_the_edited_message() {
+        let message =
+            Vec::from_iter(sample_message().into_iter().cycle().take(2 * WINDOW_BYTES + 20));
+        let (mut encoder, mut edited) = (BlockEncoder::default(), Vec::new());
+        for at in WINDOW_BYTES - 6..WINDOW_BYTES + 2 {
+            let edits = [Edit::length(at..at + 3, 300), Edit::cut(at + 5..WINDOW_BYTES + 22)];
+            edits::apply(&message, &edits, &mut edited);
+            assert_eq!(encoder.encode_edited(&message, &edits), encode(&edited), "at {at}");
         }
     }
 
