@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Folder, make_fifo, temp_file, unused_address};
+use crate::support::{Folder, make_fifo, temp_file, until, unused_address};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -511,4 +511,20 @@ fn four_hundred_half_sent_requests_cost_little_and_disturb_no_other() {
         let answer = stream.peek(&mut [0]).map_err(|error| error.kind());
         assert_eq!(answer, Err(std::io::ErrorKind::WouldBlock));
     }
+}
+
+#[test]
+fn the_memory_of_large_bodies_goes_back_to_the_system_while_the_process_is_quiet() {
+    let (program, address) = Program::start(&format!("http://{}", unused_address()), &[]);
+    let (idle, part) = (program.memory_mib(), vec![1; 20 << 20]);
+    let head =
+        format!("POST /write HTTP/1.1\r\nHost: h\r\nContent-Length: {}\r\n\r\n", part.len() + 1);
+    let senders = [(); 8].map(|()| {
+        let mut stream = TcpStream::connect(address).expect("it listens");
+        stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(&part)).expect("it reads");
+        stream
+    });
+    until("the bodies are in memory", || program.memory_mib() > idle + 140);
+    drop(senders);
+    until("the memory is returned", || program.memory_mib() < idle + 50);
 }
