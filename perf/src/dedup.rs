@@ -20,6 +20,7 @@ use crate::replica::{Answers, INTERVAL_MS, Pushing, Round};
 use crate::runner::bench::{Folder, free_ports, wait_until_ready};
 use crate::runner::child::{Child, Pipes, Recipe};
 use crate::runner::{machine, proc};
+use crate::scale::Cluster;
 use crate::steps::Steps;
 
 /// The promoted replica leaves so long before the end: time to be lost, and for a round of the other.
@@ -38,7 +39,7 @@ pub struct Options {
     /// series of a pair, each sent once in 15 s (default 1500000)
     #[argh(option, default = "1_500_000")]
     series: usize,
-    /// only these runs, with commas between them (default: names,labels,failover,vmagent,four,groups)
+    /// only these runs, with commas between them (default: names,labels,failover,cluster,vmagent,four,groups)
     #[argh(option)]
     runs: Option<String>,
     /// rounds of all runs, of which the medians count (default 1)
@@ -64,15 +65,25 @@ struct Run {
     /// Each group has this part of the series.
     parts: usize,
     has_failover: bool,
+    /// Each replica pushes to a node of its own.
+    has_two_nodes: bool,
 }
 
-const PAIR: Run =
-    Run { name: "labels", is_labelled: true, groups: 1, parts: 1, has_failover: false };
+const PAIR: Run = Run {
+    name: "labels",
+    is_labelled: true,
+    groups: 1,
+    parts: 1,
+    has_failover: false,
+    has_two_nodes: false,
+};
+const LABEL_FLAG: &str = "--replica-labels prometheus_replica";
 const VMAGENT: &str = "vmagent";
-const RUNS: [Run; 6] = [
+const RUNS: [Run; 7] = [
     Run { name: "names", is_labelled: false, ..PAIR },
     PAIR,
     Run { name: "failover", has_failover: true, ..PAIR },
+    Run { name: "cluster", has_two_nodes: true, ..PAIR },
     Run { name: VMAGENT, ..PAIR },
     Run { name: "four", groups: 4, ..PAIR },
     Run { name: "groups", is_labelled: false, groups: 1000, parts: 1000, ..PAIR },
@@ -122,15 +133,26 @@ fn measure(options: &Options, run: Run) -> Result<Figures, Fault> {
     let rounds = [0, 1]
         .map(|number| Round::of(&fleet, Replica { number, shards, is_labelled: run.is_labelled }));
     let (folder, endpoint, answers) = (Folder::create()?, Endpoint::start()?, Answers::shared());
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports()?.0));
-    let mut child =
-        Child::start(&run.recipe(options, address, endpoint.address)?, &folder.0, Pipes::None)?;
-    wait_until_ready(&mut child, || TcpStream::connect(address).map(drop).during(address))?;
+    let binary = programs::binary(options.highlander.as_deref())?;
+    let mut cluster = Cluster::new(binary, endpoint.address, LABEL_FLAG.into())?;
+    let (addresses, mut children): (Vec<_>, Vec<_>) = if run.has_two_nodes {
+        cluster.scale_to(2)?;
+        cluster.nodes.drain(..).map(|it| (it.address, it.child)).unzip()
+    } else {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports()?.0));
+        let mut child =
+            Child::start(&run.recipe(options, address, endpoint.address)?, &folder.0, Pipes::None)?;
+        wait_until_ready(&mut child, || TcpStream::connect(address).map(drop).during(address))?;
+        (vec![address], vec![child])
+    };
+    let cpu_s = |all: &[Child]| {
+        all.iter().map(|it| proc::threads_cpu_s(it.pid())).sum::<Result<f64, Fault>>()
+    };
     let is_checked = run.groups == 1 && run.name != VMAGENT;
     if is_checked {
         endpoint.keep();
     }
-    let start = |round, delay: Duration| {
+    let start = |address, round, delay: Duration| {
         // Groups are not in step with each other.
         let phase = |group| {
             Duration::from_millis((group * INTERVAL_MS as usize / run.parts.max(1000)) as u64)
@@ -139,26 +161,27 @@ fn measure(options: &Options, run: Run) -> Result<Figures, Fault> {
             .map(|it| Pushing::start((address, it), round, delay + phase(it), &answers));
         groups.collect::<Result<Vec<Pushing>, Fault>>()
     };
-    let (began, idle_s) = (Instant::now(), proc::threads_cpu_s(child.pid())?);
-    let mut promoted = start(&rounds[0], Duration::ZERO)?;
-    let standbys = start(&rounds[1], HEAD_START)?;
+    let (began, idle_s) = (Instant::now(), cpu_s(&children)?);
+    let mut promoted = start(addresses[0], &rounds[0], Duration::ZERO)?;
+    let standbys = start(addresses[addresses.len() - 1], &rounds[1], HEAD_START)?;
     thread::sleep(Duration::from_secs(options.seconds).saturating_sub(AFTER_FAILOVER));
     if run.has_failover {
         promoted.clear();
     }
     thread::sleep(AFTER_FAILOVER);
-    child.check()?;
-    let (cpu_s, seconds) =
-        (proc::threads_cpu_s(child.pid())? - idle_s, began.elapsed().as_secs_f64());
+    children.iter_mut().try_for_each(Child::check)?;
+    let (cpu_s, seconds) = (cpu_s(&children)? - idle_s, began.elapsed().as_secs_f64());
     let (samples, refused, p99_us) = {
         let answers = answers.lock().expect("nobody panics with it");
         (answers.samples, answers.refused, answers.times.quantile_us(0.99))
     };
-    let peak_mib = proc::peak_kib(child.pid())? as f64 / 1024.0;
-    if run.has_failover && !child.log()?.contains("lost source") {
-        return Err(child.failure("has not lost the replica that left"));
+    let peak_mib = children.iter().map(|it| proc::peak_kib(it.pid())).sum::<Result<u64, Fault>>()?
+        as f64
+        / 1024.0;
+    if run.has_failover && !children[0].log()?.contains("lost source") {
+        return Err(children[0].failure("has not lost the replica that left"));
     }
-    drop((promoted, standbys, child));
+    drop((promoted, standbys, children));
     Ok(Figures {
         ns_per_sample: cpu_s * 1e9 / samples as f64,
         cpu_percent: 100.0 * cpu_s / seconds,
@@ -181,7 +204,7 @@ impl Run {
         } else {
             let mut flags = format!("-l {listen} -r http://{endpoint}");
             if self.is_labelled {
-                flags += " --replica-labels prometheus_replica";
+                flags = format!("{flags} {LABEL_FLAG}");
             }
             if self.groups > self.parts {
                 flags += &format!(" --cores 1 --hold-memory {}MiB", 512 * self.groups);
