@@ -234,3 +234,23 @@ fn it_writes_nothing_that_may_still_come_or_has_two_places_and_names_what_the_st
     scene.load_storage(strict.port(), "east", ROUNDS, "");
     stops(strict.port(), "out_of_order_time_window");
 }
+
+#[test]
+fn it_writes_neither_into_another_senders_series_nor_one_that_its_sender_has_dropped_since() {
+    let scene = Scene::new("repair-places");
+    let storage = Prometheus::start_receiver(&scene.dir, "storage", "3h");
+    let port = storage.port();
+    scene.load(port, (0, "east"), |name, round| name == "up" || name == "private" && round < 20);
+    scene.assert_writes(port, "REMOTE --match private --to 5m", [0, 0]);
+
+    // The replicas' own series has had a further label for a while.
+    for port in [port, scene.replicas[1].port()] {
+        scene.load(port, (0, "late"), |name, round| name == "work_total" && round > 150);
+    }
+    scene.load(port, (0, ""), |name, round| name == "work_total" && round != 40);
+    scene.assert_writes(port, "REMOTE --match work_total", [0, 2]);
+
+    scene.load(port, (5, "west"), |name, round| name == "up" || name == "brief" && round > 170);
+    let (code, error) = scene.run(port, "repair REMOTE --match brief");
+    assert!(code == Some(2) && error.to_string().contains("another sender's"), "{error}");
+}

@@ -1,11 +1,12 @@
 //! The command `highlander repair`: writes the rounds that `verify` calls missing, and checks again.
 //!
 //! It keeps no state but the storage's, so it can be stopped and repeated. A window is finished, and visible in the
-//! storage, before the next begins. `fills.rs` chooses the samples, and `writer.rs` sends them.
+//! storage, before the next begins. `fills.rs` chooses the samples, `places.rs` their series, and `writer.rs` sends them.
 
 mod fills;
 mod histograms;
 mod outcome;
+mod places;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -16,21 +17,18 @@ use std::time::Duration;
 
 use self::fills::Fills;
 use self::outcome::Outcome;
+use self::places::{SenderLabels, dropped_since, of_replicas, stored_labels};
 use self::writer::Writer;
 use super::api::{Labels, QueryError};
 use super::rounds::Compared;
 use super::{
-    Comparison, MINUTE_MS, NAME, NOT_COMPARED, Progress, SideBySide, WINDOW_MS, selector_of_series,
-    span_of,
+    Comparison, NAME, NOT_COMPARED, Progress, SideBySide, WINDOW_MS, selector_of_series, span_of,
 };
 use crate::admin::state::json_text;
 use crate::base::text::{grouped, plain};
 use crate::cli::Repair;
-use crate::runtime::clock::unix_now;
 use crate::wire::remote_write::selector::Selector;
 
-/// A series counts as known to the storage if that has it within this time of a window.
-const KNOWN_WITHIN_MS: i64 = 24 * 60 * MINUTE_MS;
 /// The pauses before each check of what was written. VictoriaMetrics shows a sample after some seconds.
 const CHECK_PAUSES_S: [u64; 6] = [0, 2, 4, 8, 16, 32];
 
@@ -38,6 +36,7 @@ struct Mender<'o> {
     options: &'o Repair,
     fills: Fills,
     writer: Writer,
+    sender_labels: SenderLabels,
 }
 
 pub fn run(options: &Repair) -> ExitCode {
@@ -58,16 +57,26 @@ pub fn run(options: &Repair) -> ExitCode {
 fn repair(options: &Repair, outcome: &mut Outcome) -> Result<(), QueryError> {
     let flags = options.comparison();
     let (span, mut comparison) = (span_of(&flags)?, Comparison::new(&flags)?);
-    let (writer, rules) = Writer::new(options, &comparison.storage.headers)?;
+    // An endpoint of a configuration has credentials of its own, and may be on another host.
+    let mut headers = comparison.storage.headers.clone();
+    headers
+        .retain(|(name, _)| options.config.is_none() || name.eq_ignore_ascii_case("X-Scope-OrgID"));
+    let (writer, rules) = Writer::new(options, &headers)?;
     (comparison.naming.rules, comparison.naming.external) = (rules, external_labels(options)?);
     (outcome.from, outcome.to) = (span.start, span.end);
     let (metrics, starts) = (comparison.metrics(&span)?, span.clone().step_by(WINDOW_MS as usize));
     let mut progress = Progress::of(starts.clone().count() * metrics.len());
-    let mut mender = Mender { options, fills: Fills::new(&comparison)?, writer };
+    let mut mender = Mender {
+        options,
+        fills: Fills::new(&comparison)?,
+        writer,
+        sender_labels: SenderLabels::default(),
+    };
     for start in starts {
         comparison.window = start..span.end.min(start + WINDOW_MS);
         comparison.scrapes.clear();
         mender.fills.on_next_window();
+        mender.sender_labels = SenderLabels::default();
         let mut written = Vec::new();
         for metric in &metrics {
             let before = outcome.written;
@@ -158,6 +167,13 @@ impl Mender<'_> {
         } else {
             stored_labels(comparison, selector, all)?
         };
+        let has_open_end =
+            |compared: &Compared<'_>| compared.stored.last().is_none_or(|it| it.time < window.end);
+        let dropped =
+            match differing.iter().any(|(own, it)| known.contains_key(*own) && has_open_end(it)) {
+                true => dropped_since(comparison, selector)?,
+                false => Default::default(),
+            };
         outcome.replica_samples += all
             .values()
             .flat_map(|it| &it.1)
@@ -201,6 +217,14 @@ impl Mender<'_> {
             outcome.may_still_come += chosen
                 .extract_if(.., |it| self.fills.may_still_come(&compared, it.1.time))
                 .count() as u64;
+            if dropped.contains(own) && has_open_end(&compared) && !may_be_new {
+                let last = compared.stored.last().map(|it| it.time);
+                outcome.unknown_series +=
+                    chosen.extract_if(.., |it| Some(it.1.time) > last).count() as u64;
+            }
+            if compared.stored.is_empty() && !chosen.is_empty() {
+                self.sender_labels.check(comparison, own, &labels)?;
+            }
             let points = histograms::exact_points(&comparison.replicas, own, &chosen);
             outcome.inexact += (chosen.len() - points.len()) as u64;
             outcome.written += points.len() as u64;
@@ -210,26 +234,4 @@ impl Mender<'_> {
         }
         Ok(())
     }
-}
-
-fn of_replicas(all: &SideBySide) -> impl Iterator<Item = <&SideBySide as IntoIterator>::Item> {
-    all.iter().filter(|(_, (_, replicas))| replicas.iter().any(|it| !it.is_empty()))
-}
-
-/// Returns the stored series that each of the replicas' series may be. In a long hole the window has none.
-fn stored_labels(
-    comparison: &Comparison<'_>,
-    selector: &str,
-    all: &SideBySide,
-) -> Result<BTreeMap<Labels, Vec<Labels>>, QueryError> {
-    let (Range { start, end }, originals) =
-        (&comparison.window, comparison.naming.originals(of_replicas(all).map(|it| it.0)));
-    let (around, mut known) = (
-        start - KNOWN_WITHIN_MS..(end + KNOWN_WITHIN_MS).min(unix_now().0),
-        BTreeMap::<_, Vec<_>>::new(),
-    );
-    for stored in comparison.storage.series(&comparison.for_storage(selector), &around)? {
-        known.entry(originals.of(&stored).unwrap_or(&stored).clone()).or_default().push(stored);
-    }
-    Ok(known)
 }

@@ -55,7 +55,7 @@ impl Outcome {
             (
                 self.unknown_series,
                 "Left out",
-                "of series that the storage has never had: see --new-series",
+                "of series that the storage has never had, or no longer gets: see --new-series",
             ),
         ] {
             out.extend(
