@@ -23,6 +23,8 @@ use crate::wire::remote_write::snappy;
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// Prometheus' default limit for a query.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The pauses after a 429 or 5xx. A run has thousands of queries, and one busy moment must not end it.
+const RETRY_PAUSES_S: [u64; 3] = [1, 2, 8];
 const MESSAGE_BYTES_MAX: usize = 400;
 
 pub type Labels = BTreeMap<String, String>;
@@ -200,9 +202,16 @@ impl QueryApi {
         );
         let request =
             [&request_head(line, &self.url.authority, &headers, body.len())?, body].concat();
-        let mut connection =
-            Connection::open(&self.address, TIMEOUT)?.with_tls(self.tls.as_ref())?;
-        connection.send(&request, Instant::now() + TIMEOUT, ANSWER_BYTES_MAX)
+        let mut pauses = RETRY_PAUSES_S.into_iter();
+        loop {
+            let mut connection =
+                Connection::open(&self.address, TIMEOUT)?.with_tls(self.tls.as_ref())?;
+            let response = connection.send(&request, Instant::now() + TIMEOUT, ANSWER_BYTES_MAX)?;
+            match pauses.next().filter(|_| matches!(response.status, 429 | 500 | 502..=504)) {
+                Some(pause) => std::thread::sleep(Duration::from_secs(pause)),
+                None => return Ok(response),
+            }
+        }
     }
 
     /// Calls `/api/v1/<api>` with these parameters, and returns the `data` field of the response.

@@ -256,7 +256,7 @@ fn repair_retries_after_429_and_5xx_with_the_endpoints_credentials_and_stops_at_
     )
     .expect("a new file");
     let args = format!(
-        "repair --config h.yml --tenant team --storage http://{}/p --replica http://{}/p --from {BEGIN} --to {}",
+        "repair --config h.yml --header Key:private --tenant team --storage http://{}/p --replica http://{}/p --from {BEGIN} --to {}",
         storage.address,
         replica.address,
         BEGIN + 120
@@ -273,7 +273,22 @@ fn repair_retries_after_429_and_5xx_with_the_endpoints_credentials_and_stops_at_
             && got.len() == 3,
         "{error}"
     );
+    assert!(!got[0].head.contains("private"), "{got:?}");
     for part in ["POST /push ", "Bearer t\r", "X-Scope-OrgID: team"] {
         assert!(got.iter().all(|it| it.head.contains(part) && it.body == got[0].body), "{got:?}");
     }
+}
+
+#[test]
+fn a_query_is_repeated_after_429_and_5xx_and_not_after_a_denial() {
+    let statuses = std::sync::Mutex::new(vec![503, 429]);
+    let storage = Endpoint::start(move |_| {
+        let status = statuses.lock().expect("no panic").pop().unwrap_or(403);
+        format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n").into()
+    });
+    let (code, _, error) = verify(&storage, &server(0), &[]);
+    assert!(
+        code == Some(2) && error.contains("answers 403") && storage.got().len() == 3,
+        "{error}"
+    );
 }
