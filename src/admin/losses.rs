@@ -51,16 +51,13 @@ fn repair_command(loss: &Loss) -> Option<String> {
     // A loss may have the times of its requests, which come after their scrapes.
     const MARGIN_S: i64 = 120;
     let [from, to] = [loss.from.0 / 1000 - MARGIN_S, loss.to.0 / 1000 + MARGIN_S];
-    let is_plain = |it: &&String| {
-        !it.is_empty() && it.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it))
+    let is_plain =
+        |name: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
+    let tenant = match loss.group.as_ref().map_or("", |it| &it.0) {
+        "" => String::new(),
+        name if is_plain(name) => format!(" --tenant {name}"),
+        _ => " --tenant TENANT".into(),
     };
-    let tenant = loss
-        .group
-        .as_ref()
-        .map(|it| &it.0)
-        .filter(is_plain)
-        .map(|it| format!(" --tenant {it}"))
-        .unwrap_or_default();
     (loss.noted.is_some() && loss.cause != LossCause::Invalid).then(|| {
         format!(
             "highlander repair --from {from} --to {to}{tenant} --match '{{__name__=~\".+\"}}' \
