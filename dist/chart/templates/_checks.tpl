@@ -46,6 +46,9 @@
 {{- if and $config.cluster_size (or $config.cluster_lease (lt (int $config.cluster_size) 3)) -}}
 {{- fail "config.cluster_size must be 3 or more, and excludes cluster_lease" -}}
 {{- end -}}
+{{- if and (not $values.config.cluster_connect) (gt (int $values.replicas) 0) (ge (int $config.cluster_size) (mul 2 (int $values.replicas))) -}}
+{{- fail "replicas are no majority of config.cluster_size" -}}
+{{- end -}}
 {{- $disks := ternary list (list "/var/lib/highlander") (empty $values.persistence.size) -}}
 {{- range $values.extraVolumeMounts -}}
 {{- $disks = append $disks (clean .mountPath) -}}

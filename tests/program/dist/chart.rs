@@ -303,6 +303,7 @@ fn a_value_that_would_stop_the_pod_fails_the_installation() {
             "remoteWrite[0].delivery=queued,remoteWrite[0].queue.dir=/var/lib/highlander/q",
             "needs a disk",
         ),
+        ("config.cluster_size=5", "no majority"),
         ("config.hold_windw=1m", "config.hold_windw is no key"),
         ("config.remote=storage:8428", "config.remote must begin with http://"),
         ("config.remote_user=ann", "config.remote_user needs config.remote"),
