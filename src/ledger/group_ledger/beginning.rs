@@ -9,6 +9,9 @@
 //! has a gap, which `b` fills like any other. Had both begun near 100, `b`'s first samples would
 //! only repeat the last stored round.
 //!
+//! The storage may reject the first seconds of `b`'s backlog, which were waiting for their batch when
+//! Highlander left. Taking those for stored avoids that, but more than doubles the missing rounds.
+//!
 //! Samples that are dropped on such an assumption are reported with their span.
 
 use crate::base::limits::{SENDER_BACKLOG_MAX, SENDER_LAG_MAX};
