@@ -194,6 +194,22 @@ fn a_target_that_crashes_for_both_or_has_just_ended_is_no_fault_of_a_replica_and
 }
 
 #[test]
+fn a_target_that_ends_in_the_round_after_a_failed_scrape_is_no_fault_of_a_replica() {
+    // `a` has reached it between the last two scrapes of `b`.
+    let faults = |first_failed| {
+        let mut pair = Pair::play(|source, round, second| {
+            vec![if source == B && round >= first_failed {
+                down(second)
+            } else {
+                value(UP, second)
+            }]
+        });
+        pair.ledger.survey()[&B].targets.worst.len()
+    };
+    assert_eq!([ROUNDS - 2, ROUNDS - 3].map(faults), [0, 1]);
+}
+
+#[test]
 fn a_failed_scrape_is_filled_whole_and_a_series_that_only_the_fill_had_is_ended() {
     let pair = Pair::play(|source, round, second| match source {
         A if round == EVENT => vec![marker(7, second), marker(8, second), down(second)],

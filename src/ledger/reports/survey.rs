@@ -219,12 +219,11 @@ fn find_target_problem(
             && (u32::from(it.minutes) % (1 << steady_minutes)).count_ones() >= FILLED_MINUTES_MIN
             && is_lasting
     });
+    // The target may just have ended, unless the replica has reached it after this source's second miss.
+    let is_alive = other.last >= since + interval_ms;
     let (lack, since) = match failed {
-        // After one good scrape of the replica, the target may just have ended.
-        Some(failed) if failed >= second && other.last >= second => {
-            (TargetProblem::Unreachable, since)
-        }
-        _ if other.last >= second
+        Some(failed) if failed >= second && is_alive => (TargetProblem::Unreachable, since),
+        _ if is_alive
             && own.has_passed(required_watermark(since + 2 * interval_ms, interval_ms)) =>
         {
             (TargetProblem::Absent, since)
