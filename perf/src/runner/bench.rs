@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ChildStdout};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -164,9 +165,11 @@ impl Load {
 }
 
 impl Folder {
-    /// Creates the folder; only one can exist at a time, as all bear this process's name.
     pub fn create() -> Result<Self, Fault> {
-        let path = std::env::temp_dir().join(format!("highlander-perf-{}", std::process::id()));
+        static CREATED: AtomicUsize = AtomicUsize::new(0);
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
+        let path =
+            std::env::temp_dir().join(format!("highlander-perf-{}-{number}", std::process::id()));
         fs::create_dir_all(&path).during("temporary folder")?;
         Ok(Self(path))
     }
