@@ -56,11 +56,16 @@ fn senders_with_an_old_password_are_a_loss_until_it_is_acknowledged() {
     set_password(&stage.dir, "new");
     stage.signals.assert_loss_said(&stage.proxy, "turned_away", "answered 401");
     let dropped = |it: &Prometheus| it.metric("prometheus_remote_storage_samples_failed_total");
-    assert!(replicas.iter().map(dropped).sum::<f64>() > 0.0, "no sender has dropped anything");
+    // A shorter span is listed a second time, as undelivered, only on a slow machine.
+    await_that("each sender has dropped ten scrapes", || {
+        replicas.iter().all(|it| dropped(it) > (10 * SERIES) as f64)
+    });
 
     set_password(&stage.dir, "old");
-    // The first request with the right password may have been on its way beside a denied one.
-    (0..2).for_each(|_| stage.storage.await_fresh());
+    stage.storage.await_fresh();
+    await_that("the span without scrapes is listed", || {
+        stage.signals.statuses().iter().any(|it| it["losses"][0]["cause"] == "undelivered")
+    });
     http::post(stage.proxy.admin().port(), "/-/acknowledge", "").expect("it is acknowledged");
     stage.signals.explain(&["a sender drops such a request", "HighlanderLosses"]);
     stage.signals.assert_quiet();
