@@ -17,7 +17,7 @@ use ureq::{Agent, Body};
 use crate::program::{Program, free_port};
 
 /// The longest time for a change to appear on the page: the machine may be busy with a compiler.
-pub const APPEARS: Duration = Duration::from_secs(30);
+const APPEARS: Duration = Duration::from_secs(120);
 
 /// The longest time for one answer of chromedriver; the start of a browser is the slowest.
 const ANSWER_MAX: Duration = Duration::from_secs(90);

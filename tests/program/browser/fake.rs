@@ -16,12 +16,13 @@ use crate::support::{Endpoint, Got};
 /// The listener runs until the test ends.
 pub struct Fake {
     listener: Endpoint,
-    document: Arc<Mutex<Value>>,
+    /// Encoded once, because the page gives up on an answer after 5 s.
+    document: Arc<Mutex<String>>,
 }
 
 impl Fake {
     pub fn start(document: Value) -> Fake {
-        let document = Arc::new(Mutex::new(document));
+        let document = Arc::new(Mutex::new(document.to_string()));
         let shown = document.clone();
         let listener = Endpoint::start(move |got| {
             let page = answer(got, &shown.lock().expect("no test panics in here"));
@@ -36,7 +37,7 @@ impl Fake {
 
     /// Replaces the document.
     pub fn show(&self, document: Value) {
-        *self.document.lock().expect("no test panics in here") = document;
+        *self.document.lock().expect("no test panics in here") = document.to_string();
     }
 
     /// The number of requests for the document.
@@ -51,12 +52,12 @@ impl Fake {
     }
 }
 
-fn answer(got: &Got, document: &Value) -> Page {
+fn answer(got: &Got, document: &str) -> Page {
     let target = got.head.split(' ').nth(1).unwrap_or_default();
     let json = |body: &Value| Page::ok("application/json", body.to_string());
     match target.split('?').next().unwrap_or_default() {
         "/" => status_page::page(),
-        "/status" => json(document),
+        "/status" => Page::ok("application/json", document.to_owned()),
         "/-/promote" => json(&json!({ "message": "<b>it</b> has the seat" })),
         _ => Page {
             status: PageStatus::NotFound,

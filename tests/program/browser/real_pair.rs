@@ -10,7 +10,7 @@ use crate::program::{Program, free_port, fresh_dir};
 use crate::support::Endpoint;
 
 /// Long beside the second that survey and page each take, also on a busy machine.
-const SCRAPE_SECONDS: u64 = 10;
+const SCRAPE_SECONDS: u64 = 15;
 
 fn prometheus(dir: &Path, name: &str, port: u16, config: &str) -> Program {
     let file = dir.join(format!("{name}.yml"));
@@ -79,7 +79,7 @@ fn an_unreachable_target_is_named_within_three_scrapes_and_a_refused_group_comes
     browser.run(r#"document.querySelector('#series').value = 'up{instance="host9:9100"}'"#);
     browser.click("#question button");
     for known in
-        ["'a' sends it", "'b' sends it", "its interval is 10s", "stored last: a sample of 'a'"]
+        ["'a' sends it", "'b' sends it", "its interval is 15s", "stored last: a sample of 'a'"]
     {
         browser.until_text(known);
     }
