@@ -12,7 +12,7 @@ RUN apt-get update \
 WORKDIR /src
 COPY . .
 ARG HIGHLANDER_COMMIT=unknown
-RUN cargo build --release --locked && dist/image-files target/release/highlander /out
+RUN cargo build --profile lto --locked && dist/image-files target/lto/highlander /out
 
 FROM scratch
 COPY --from=build /out/system /

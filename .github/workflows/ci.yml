@@ -103,7 +103,7 @@ jobs:
           init-shell: none
       - run: dist/release target/dist
       - name: Run the released binary
-        run: target/release/highlander demo
+        run: target/lto/highlander demo
       - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.arch }}
