@@ -492,9 +492,15 @@ fn mirrored_the_one_that_takes_the_lead_has_what_a_dead_source_and_its_standby_p
             assert_eq!(ask(node, &request).status, 204);
         }
     };
-    for scrape in 0..10 {
-        push(&nodes, "a", scrape * 1000, 1.0);
-        push(&nodes, "b", scrape * 1000 + 300, 2.0);
+    // The mirror transfers these old scrapes. Until the leader knows their interval, it would send them again.
+    let first = first_to_lead(&ports);
+    for scrapes in [0..5, 5..10] {
+        for place in [first, 1 - first] {
+            for scrape in scrapes.clone() {
+                push(&nodes[place..=place], "a", scrape * 1000, 1.0);
+                push(&nodes[place..=place], "b", scrape * 1000 + 300, 2.0);
+            }
+        }
     }
     assert!(nodes.iter().all(|node| count(node, Counter::Relayed) == 0));
     let of_a = Vec::from_iter((0..10).map(|scrape| (at + scrape * 1000, 1.0)));
