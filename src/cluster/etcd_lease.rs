@@ -58,20 +58,14 @@ pub enum LeaseEvent {
         holder: String,
     },
     /// This node has lost the key, even if an earlier grant has not expired. It will retry.
-    Lost {
-        key: GroupKey,
-    },
+    Lost { key: GroupKey },
     /// This node already wants the maximum number of keys, and will not try to take this one.
-    Refused {
-        key: GroupKey,
-    },
+    Refused { key: GroupKey },
     /// The key was released, see [`EtcdLease::on_released`]. Earlier events about it are void.
-    Released {
-        key: GroupKey,
-    },
-    /// Every etcd endpoint failed, with this error. Nothing is renewed until
-    /// [`LeaseEvent::ReachableAgain`].
+    Released { key: GroupKey },
+    /// Every etcd endpoint failed, with this error.
     Unreachable(String),
+    /// All requests of a round have succeeded again. Grants may come earlier.
     ReachableAgain,
 }
 
@@ -89,6 +83,9 @@ pub struct EtcdLease {
     /// The send time and the response of a renewal that no subsequent read of the keys has
     /// confirmed yet.
     renewal: Option<(Millis, RenewedLease)>,
+    /// The last step has confirmed a renewal, so the next one is no renewal. Where reading the keys
+    /// takes a second, one is always due, and no key would ever be taken or given back.
+    is_just_renewed: bool,
     /// The etcd member that answered the last read of the keys.
     origin: Option<EtcdMember>,
     /// The cluster's keys must be read from etcd again.
@@ -172,7 +169,8 @@ impl EtcdLease {
         if self.must_read_before_renewal {
             return LeaseStep::ReadKeys;
         }
-        if now >= lease.renew_at && self.renewal.is_none() {
+        let is_just_renewed = std::mem::take(&mut self.is_just_renewed);
+        if now >= lease.renew_at && self.renewal.is_none() && !is_just_renewed {
             return LeaseStep::Renew(lease.id);
         }
         if !self.to_delete.is_empty() {
@@ -298,6 +296,7 @@ impl EtcdLease {
 
     fn schedule_read(&mut self) {
         self.read_due = true;
+        self.is_just_renewed = false;
         self.was_transaction_tried = false;
         self.clear_planned();
     }
@@ -317,6 +316,7 @@ impl EtcdLease {
         if renewed.origin == origin && before == Some(origin) {
             lease.until = lease.until.max(promised_until(sent, renewed.ttl_seconds));
             lease.renew_at = sent.after(LEASE_RENEW_EVERY);
+            self.is_just_renewed = true;
         } else {
             // The etcd member or its term has changed, so the renewal does not count. Renew again
             // soon, with this read as the reference.

@@ -256,3 +256,49 @@ fn many_keys_go_in_several_requests_and_more_than_all_groups_are_refused() {
     look(&mut lease, 1_020, vec![]);
     assert_eq!(lease.poll(Millis(1_020)), LeaseStep::Wait(Millis(2_000)), "not tried without end");
 }
+
+#[test]
+fn keys_are_given_back_and_taken_although_a_renewal_is_due_after_each_read() {
+    let mut lease = holding(&[A]);
+    lease.on_released(&[A]);
+    lease.on_wanted(&[B]);
+    renew_at(&mut lease, 2_000, MEMBER);
+    look(&mut lease, 3_100, vec![ours(A)]);
+    assert_eq!(lease.poll(Millis(3_100)), LeaseStep::DeleteKeys(vec![(A, Revision(1))]));
+    lease.on_transaction_answered();
+    // The renewal waits for one transaction only.
+    renew_at(&mut lease, 3_200, MEMBER);
+    look(&mut lease, 4_300, vec![]);
+    assert_eq!(lease.poll(Millis(4_300)), LeaseStep::TakeKeys(LEASE, vec![B]));
+    lease.on_transaction_answered();
+    renew_at(&mut lease, 4_400, MEMBER);
+    look(&mut lease, 5_500, vec![ours(B)]);
+    assert_eq!(events(&mut lease), [LeaseEvent::Released { key: A }, granted(B, 7_340)]);
+}
+
+#[test]
+fn the_end_of_an_outage_is_reported_although_a_renewal_is_due_after_each_read() {
+    let mut lease = holding(&[A]);
+    lease.on_failure(Millis(1_100), "timed out".into());
+    assert_eq!(events(&mut lease), [LeaseEvent::Unreachable("timed out".into())]);
+    look(&mut lease, 2_400, vec![ours(A)]);
+    renew_at(&mut lease, 2_400, MEMBER);
+    look(&mut lease, 3_500, vec![ours(A)]);
+    assert_eq!(lease.poll(Millis(3_500)), LeaseStep::Wait(Millis(3_400)));
+    assert_eq!(events(&mut lease), [granted(A, 5_340), LeaseEvent::ReachableAgain]);
+    assert_eq!(lease.poll(Millis(3_500)), LeaseStep::Renew(LEASE));
+}
+
+#[test]
+fn transactions_that_always_fail_do_not_keep_the_lease_from_being_renewed() {
+    let mut lease = holding(&[A]);
+    lease.on_wanted(&[B]);
+    for now in [2_000, 3_000, 4_000] {
+        renew_at(&mut lease, now, MEMBER);
+        look(&mut lease, now + 10, vec![ours(A)]);
+        assert_eq!(events(&mut lease).last(), Some(&granted(A, now + 2_940)));
+        assert_eq!(lease.poll(Millis(now + 10)), LeaseStep::TakeKeys(LEASE, vec![B]));
+        lease.on_failure(Millis(now + 510), "no space".into());
+        look(&mut lease, now + 1_000, vec![ours(A)]);
+    }
+}
