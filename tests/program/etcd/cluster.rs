@@ -19,7 +19,7 @@ use highlander::runtime::metrics::Counter;
 use crate::etcd::node::{Node, config};
 use crate::etcd::relay::Relay;
 use crate::etcd::server::Server;
-use crate::support::{Endpoint, Proxy, push, unused_address};
+use crate::support::{Endpoint, Proxy, push, until, unused_address};
 
 /// Two nodes; each reaches the etcd through a relay of its own, which can be cut.
 struct TwoNodes {
@@ -117,7 +117,7 @@ fn without_an_etcd_no_node_leads_and_nothing_is_sent() {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_leader_that_stops_gives_its_lease_back_at_once() {
-    let server = Server::start("cluster-stop");
+    let server = Server::start_with_long_leases("cluster-stop");
     let mut two = TwoNodes::start(&server);
     let leader = two.leader();
     two.await_taken(1 - leader, WAIT);
@@ -128,13 +128,13 @@ fn a_leader_that_stops_gives_its_lease_back_at_once() {
     assert_eq!(server.expired_leases(), expired, "it did not wait for the lease to end");
 }
 
-/// Long enough for the other node to try for the key, and too short for a lease to end.
+/// Long enough for a node to notice that it stood still, and for a renewal to wait for it.
 const STILL: Millis = Millis(1_200);
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_node_that_stood_still_does_not_lead_on_a_lease_that_it_has_given_back() {
-    let server = Server::start("stood-still");
+    let server = Server::start_with_long_leases("stood-still");
     let (clock, config) = (Clock::start(), config(&[server.host()]));
     let me = Address::from(([127, 0, 0, 1], 1));
     let setting = MemberSettings {
@@ -168,14 +168,13 @@ fn a_node_that_stood_still_does_not_lead_on_a_lease_that_it_has_given_back() {
     other.want(&[key]);
     other.wait("the holder", |other| other.knows_holder(key, "a"));
     sleep(STILL.into());
-    let mut was_unsettled = false;
-    for _ in 0..100 {
-        let leads = step(&mut member);
-        was_unsettled |= !member.leadership().is_settled();
-        other.take_in();
-        let is_anothers = other.until(key).is_some_and(|until| clock.now() < until);
-        assert!(!(leads && is_anothers), "two lead");
-    }
-    assert!(was_unsettled && other.until(key).is_some());
+    assert!(!step(&mut member) && !member.leadership().is_settled());
+    other.wait("the key", |other| other.until(key).is_some());
+    assert_eq!(server.expired_leases(), 0, "the key was given back");
+    until("it has settled", || {
+        assert!(!step(&mut member), "two lead");
+        member.leadership().is_settled()
+    });
+    assert!(!(0..50).any(|_| step(&mut member)), "two lead");
     leases.stop();
 }

@@ -33,7 +33,7 @@ fn seconds(seconds: f64) -> Duration {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn of_two_nodes_that_want_the_same_keys_each_key_goes_to_one() {
-    let server = Server::start("same-keys");
+    let server = Server::start_with_long_leases("same-keys");
     let clock = Clock::start();
     // The keys do not fit into one request.
     let keys: Vec<GroupKey> = (0..150).map(GroupKey).collect();
@@ -64,7 +64,7 @@ fn of_two_nodes_that_want_the_same_keys_each_key_goes_to_one() {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn holders_of_many_keys_are_read_in_pages() {
-    let server = Server::start("pages");
+    let server = Server::start_with_long_leases("pages");
     let others: Vec<GroupKey> =
         (0..2 * LEASE_ENTRIES_PER_PAGE as u64 + 100).map(|place| GroupKey(2 * place)).collect();
     server.hold(&others, "other");
@@ -78,14 +78,15 @@ fn holders_of_many_keys_are_read_in_pages() {
             && held.iter().all(|key| node.knows_holder(*key, "other"))
     });
     let more = node.renewals() + 2 * free.len();
-    node.wait("renewals", |node| node.renewals() >= more);
-    assert!(!node.is_unreachable());
+    node.wait("renewals, and a round without a failure", |node| {
+        node.renewals() >= more && !node.is_unreachable()
+    });
 }
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs etcd")]
 fn a_key_that_is_given_back_goes_to_the_other_at_once() {
-    let server = Server::start("give-back");
+    let server = Server::start_with_long_leases("give-back");
     let clock = Clock::start();
     let hosts = ["127.0.0.1:1".to_owned(), server.host()];
     let mut a = Node::start(&config(&hosts), "a", clock);

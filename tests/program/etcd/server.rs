@@ -27,8 +27,18 @@ impl Server {
         Server::start_cluster(test, 1).remove(0)
     }
 
+    /// Starts a server whose leases last 15 s, so that none runs out on a busy machine. etcd raises each
+    /// lease to one and a half election timeouts, and takes up to one of them to start.
+    pub fn start_with_long_leases(test: &str) -> Server {
+        Server::start_with(test, 1, &["--election-timeout", "10000"]).remove(0)
+    }
+
     /// Starts a cluster of `count` servers.
     pub fn start_cluster(test: &str, count: usize) -> Vec<Server> {
+        Server::start_with(test, count, &[])
+    }
+
+    fn start_with(test: &str, count: usize, flags: &[&str]) -> Vec<Server> {
         let peers: Vec<u16> = (0..count).map(|_| free_port()).collect();
         let member = |(index, port): (usize, &u16)| format!("m{index}=http://127.0.0.1:{port}");
         let all: Vec<String> = peers.iter().enumerate().map(member).collect();
@@ -37,6 +47,7 @@ impl Server {
                 let dir = fresh_dir(&format!("etcd-{test}-{index}"));
                 let mut args = vec!["--name".into(), format!("m{index}")];
                 args.extend(["--initial-cluster".into(), all.join(",")]);
+                args.extend(flags.iter().map(|flag| flag.to_string()));
                 Server::spawn(dir, peers[index], "http", args)
             })
             .collect();
