@@ -23,6 +23,8 @@ pub struct GroupMonitor {
     histories: BTreeMap<SourceId, Box<SourceHistory>>,
     /// The group's sources as the election sees them, as of the last update.
     pub candidates: Vec<Candidate>,
+    /// The source that was promoted before the candidates were read.
+    promoted_before_update: Option<SourceId>,
     is_lead_certain: bool,
     /// The promoted source at the previous 100 ms tick.
     promoted: Option<SourceId>,
@@ -84,6 +86,7 @@ impl GroupMonitor {
     /// Updates each source's history, and rebuilds the list of candidates.
     pub fn update(&mut self, group: &GroupState, settings: &ThreadSettings, now: Millis) {
         self.is_lead_certain = group.is_lead_certain(now);
+        self.promoted_before_update = group.view().promoted.map(|it| it.source);
 
         let has_had =
             [self.has_had[0] || group.has_writers(), self.has_had[1] || group.has_remote_write()];
@@ -230,6 +233,12 @@ impl GroupMonitor {
                 .filter(|it| it.id == heard.source)
                 .for_each(|it| it.on_lost(presence.last_heard));
         }
+    }
+
+    /// Returns false if another source has been promoted since the last update began. The candidates
+    /// may then lack the request that promoted it.
+    pub fn knows_promoted(&self, view: &GroupView) -> bool {
+        view.promoted.map(|it| it.source) == self.promoted_before_update
     }
 
     /// The group as the election sees it.

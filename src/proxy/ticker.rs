@@ -188,8 +188,10 @@ impl Ticker {
         // This call clears an operator's promotion request, if the event above has fulfilled it.
         self.wanted_source(group, now);
         if is_tick {
-            let event = snapshot(**group.view()).check_silence(&self.settings.expiry);
-            self.publish(group, event);
+            let view = **group.view();
+            if monitor.knows_promoted(&view) {
+                self.publish(group, snapshot(view).check_silence(&self.settings.expiry));
+            }
             monitor.publish_lost(group, &self.settings.expiry, now);
         }
     }
@@ -273,6 +275,49 @@ impl Ticker {
                 true => self.log.error(&format!("core {number} has not moved for {silence}")),
                 false => self.log.warn(&format!("core {number} moves again")),
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::election::source::{GroupName, SourceName, Weight};
+    use crate::runtime::log::{Format, Level};
+
+    fn ticker() -> Ticker {
+        let context = LedgerContext::for_test(GroupRegistry::new(1, 10));
+        Ticker {
+            cores: Vec::new(),
+            groups: context.groups.clone(),
+            clock: Clock::start(),
+            log: Log::start(Level::Error, Format::Text).expect("a thread"),
+            counters: Arc::default(),
+            shared_settings: context.settings.clone(),
+            settings: context.settings.load_full(),
+            ledgers: Arc::new(LedgerRegistry::new(context)),
+            state_file: None,
+        }
+    }
+
+    #[test]
+    fn a_source_that_is_promoted_during_a_tick_is_not_lost_in_it() {
+        let (ticker, mut monitor) = (ticker(), GroupMonitor::default());
+        let (name, address) = (SourceName::Named((*b"a").into()), ([10, 0, 0, 1], 1).into());
+        let attached = ticker.groups.attach(&GroupName::default(), &name, Weight(0), address);
+        let (group, source) = attached.expect("there is room");
+        let hour = Millis(3_600_000);
+        // The source is new at first, and then returns from a silence.
+        for now in [hour, hour.times(3)] {
+            monitor.update(&group, &ticker.settings, now);
+            source.on_heard(0, now);
+            ticker.publish(&group, Some((Event::Heard(source.heard()), Millis(0))));
+            ticker.elect(&group, &monitor, now, true);
+            assert!(group.view().promoted.is_some());
+
+            monitor.update(&group, &ticker.settings, now.after(hour));
+            ticker.elect(&group, &monitor, now.after(hour), true);
+            assert!(group.view().promoted.is_none());
         }
     }
 }
