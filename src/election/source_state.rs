@@ -111,6 +111,8 @@ struct CoreActivity {
     discarded: AtomicU64,
     discarded_at: AtomicU64,
     in_flight: AtomicU32,
+    /// When a request last stopped being in flight. Its response is recorded a little later.
+    last_returned: AtomicU64,
     /// Time of the last response times four, plus its [`SenderReaction`].
     last_answer_stamp: AtomicU64,
     /// Timestamp of the newest sample seen; 0 if there was none.
@@ -299,10 +301,11 @@ impl SourceState {
     }
 
     /// Ends an in-flight request, whether it got a response or was abandoned.
-    pub fn on_returned(&self, core: usize) {
-        let in_flight = &self.cores[core].in_flight;
-        // Relaxed: a counter with one writer.
-        in_flight.store(in_flight.load(Ordering::Relaxed) - 1, Ordering::Relaxed);
+    pub fn on_returned(&self, core: usize, now: Millis) {
+        let CoreActivity { in_flight, last_returned, .. } = &*self.cores[core];
+        // Release: whoever sees the end of the flight also sees its time. Both have one writer.
+        last_returned.store(now.0, Ordering::Relaxed);
+        in_flight.store(in_flight.load(Ordering::Relaxed) - 1, Ordering::Release);
     }
 
     pub fn on_answered(&self, core: usize, now: Millis, answered: SenderReaction) {
@@ -660,7 +663,9 @@ impl SourceState {
 
     /// Combines the source's activity on all cores into a snapshot.
     pub fn presence(&self) -> Presence {
-        // Relaxed: the values are independent, and the next tick corrects a stale read.
+        // Acquire: pairs with `on_returned`, so that a wait for the endpoint never looks like silence.
+        let in_flight = self.cores.iter().any(|core| core.in_flight.load(Ordering::Acquire) > 0);
+        // Relaxed: the other values are independent, and the next tick corrects a stale read.
         let traces = |read: fn(&CoreActivity) -> &AtomicU64| {
             self.cores.iter().map(|core| read(core).load(Ordering::Relaxed)).max().unwrap_or(0)
         };
@@ -674,7 +679,7 @@ impl SourceState {
         Presence {
             last_heard: last_heard.max(expected),
             grace_period: granted,
-            last_answered: Millis(last_answer / 4),
+            last_answered: Millis((last_answer / 4).max(traces(|core| &core.last_returned))),
             connected: !matches!(
                 self.attached_connections.load(Ordering::Relaxed),
                 0 | ATTACHED_FORGOTTEN
@@ -682,7 +687,7 @@ impl SourceState {
                 || self.has_ended_connection.load(Ordering::Relaxed),
             ends_connections: false,
             may_reconnect: false,
-            in_flight: self.cores.iter().any(|core| core.in_flight.load(Ordering::Relaxed) > 0),
+            in_flight,
             refused: last_answer % 4 != SenderReaction::Done as u64,
         }
     }
@@ -785,10 +790,19 @@ mod tests {
         let presence = source.presence();
         assert_eq!(presence.last_heard, Millis(10));
         assert!(presence.in_flight && presence.refused && !presence.connected);
-        source.on_returned(1);
+        source.on_returned(1, Millis(6));
         source.on_answered(1, Millis(6), SenderReaction::Done);
         let presence = source.presence();
         assert!(!presence.in_flight && !presence.refused);
+    }
+
+    #[test]
+    fn a_long_flight_is_no_silence_before_its_response_is_recorded() {
+        let source = source();
+        source.on_heard(0, Millis(10));
+        source.on_sent(0);
+        source.on_returned(0, Millis(30_000));
+        assert_eq!(source.presence().silence(Millis(30_001)), Millis(1));
     }
 
     #[test]

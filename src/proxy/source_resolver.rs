@@ -207,12 +207,12 @@ impl Drop for ResolvedSource {
 /// Counts a request as in flight to the endpoint until this guard is dropped.
 pub struct InFlightGuard {
     source: Arc<SourceState>,
-    core: usize,
+    core: Rc<Core>,
 }
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        self.source.on_returned(self.core);
+        self.source.on_returned(self.core.handle.index, self.core.cached_now());
     }
 }
 
@@ -889,10 +889,14 @@ impl SourceResolver {
     }
 
     /// Marks a request as in flight. Its source is waiting for us, so it does not count as silent.
-    pub fn in_flight(&self) -> InFlightGuard {
-        let (source, core) = (self.source().clone(), self.core.handle.index);
-        source.on_sent(core);
-        InFlightGuard { source, core }
+    /// A passing request, such as a health check, says nothing about a source.
+    pub fn in_flight(&self) -> Option<InFlightGuard> {
+        if self.is_passing {
+            return None;
+        }
+        let (source, core) = (self.source().clone(), self.core.clone());
+        source.on_sent(core.handle.index);
+        Some(InFlightGuard { source, core })
     }
 
     /// Records that the source got a response, and how it is expected to react, for example by

@@ -236,7 +236,7 @@ impl SourceConn {
     ) -> (SendResult, LentBuffer) {
         let (outgoing, lent) = self.lend(request, framing, body);
         let outgoing = OutgoingRequest { credentials, ..outgoing };
-        let _in_flight = (!request.is_passing).then(|| self.resolver.in_flight());
+        let _in_flight = self.resolver.in_flight();
         let may_send = || request.is_passing || self.resolver.group().may_send(|| self.core.now());
         let context = self.core.send_context(&request.config);
         let to = Recipient { context: &context, slot: &self.slot, id, may_send: &may_send };

@@ -268,7 +268,7 @@ impl Node {
             |request| self.ledgers.of(&received.group).ledger.lock_blocking().is_held(request);
         if received.paced.is_none_or(|(request, due)| due <= Some(self.now()) || !is_held(request))
         {
-            received.source.on_returned(received.core);
+            received.source.on_returned(received.core, self.now());
             self.answer(id, *status);
         }
     }
@@ -290,7 +290,7 @@ impl Node {
         let now = self.now();
         for id in std::mem::take(&mut self.requests.parked) {
             let Some(received) = self.requests.received.get(&id) else { continue };
-            received.source.on_returned(received.core);
+            received.source.on_returned(received.core, now);
             if now >= received.due { self.answer(id, 503) } else { self.route(id) }
         }
         let tries = self.requests.relays.iter().map(|(serial, it)| (*serial, it.id, it.to));
