@@ -172,6 +172,9 @@ pub const TICK_100MS: Millis = Millis(100);
 /// A 100 ms tick this late shows that the process was suspended or a core hung. No source is then
 /// declared lost, since its requests could not have been read.
 pub const STALL_THRESHOLD: Millis = Millis(700);
+/// A request that waits for a leader gets its 503 this long before the shutdown's deadline, so that a
+/// tick comes in between.
+pub const SHUTDOWN_NOTICE: Millis = Millis(2 * TICK_100MS.0);
 /// Prometheus' longest retry backoff (`max_backoff`). A source that was refused and disconnected
 /// gets this on top of its expiry.
 pub const SENDER_BACKOFF_MAX: Millis = Millis(5_000);

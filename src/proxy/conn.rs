@@ -24,7 +24,7 @@ use monoio::net::TcpStream;
 use crate::access::users::UnverifiedLogin;
 use crate::base::limits::{
     BODY_PREALLOCATED_BYTES_MAX, BUFFER_BYTES, COPIES_BATCH_BYTES, HEAD_DEADLINE, IDLE_DEADLINE,
-    LARGE_READ_CONNECTIONS_MAX, LEADER_WAIT_TIMEOUT, TICK_100MS, ZERO_COPY_BODY_BYTES_MIN,
+    LARGE_READ_CONNECTIONS_MAX, LEADER_WAIT_TIMEOUT, SHUTDOWN_NOTICE, ZERO_COPY_BODY_BYTES_MIN,
 };
 use crate::base::time::{Millis, Nanos};
 use crate::election::group_view::{NodeRole, RouteDecision};
@@ -649,7 +649,7 @@ impl SourceConn {
         // A node that is shutting down still relays to the next leader. It gives a request up only
         // at the last tick at which it can still respond.
         match core.handle.stops_at() {
-            Some(end) if core.now().after(TICK_100MS.times(2)) >= end => Err(Refusal::ShuttingDown),
+            Some(end) if core.now().after(SHUTDOWN_NOTICE) >= end => Err(Refusal::ShuttingDown),
             Some(_) | None => Ok(()),
         }
     }

@@ -13,7 +13,7 @@ use monoio::io::AsyncReadRent as _;
 use monoio::net::{TcpStream, UnixStream as AsyncUnixStream};
 
 use crate::access::password_checker::{PasswordChecker, PendingChecks};
-use crate::base::limits::TICK_100MS;
+use crate::base::limits::{SHUTDOWN_NOTICE, TICK_100MS};
 use crate::base::time::Millis;
 use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::election::group_state::GroupRegistry;
@@ -183,6 +183,7 @@ async fn run(
 ) -> io::Result<()> {
     let mut wakes = vec![0; 64];
     let (mut last_core_tick, mut is_drained) = (Millis(0), false);
+    let mut last_wake = Millis(0);
     loop {
         let (read, back) = wake_reader.read(wakes).await;
         wakes = back;
@@ -235,7 +236,9 @@ async fn run(
             core.drained_cores.fetch_add(1, Ordering::Release);
         }
         let idle = is_drained && !has_connections && replay::is_done(&core);
-        if let Some(deadline) = stops_at.filter(|deadline| idle || now >= *deadline) {
+        // A core that has stood still through the notice takes one more turn, to answer what waits.
+        let noticed_until = std::mem::replace(&mut last_wake, now).after(SHUTDOWN_NOTICE);
+        if let Some(deadline) = stops_at.filter(|it| idle || now.min(noticed_until) >= *it) {
             // This core queues no more requests. Whatever other cores still queue is sent after the
             // restart.
             core.senders.stop(deadline);

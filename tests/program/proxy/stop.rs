@@ -85,3 +85,31 @@ fn a_core_that_has_finished_its_shutdown_is_not_reported_as_stuck() {
     assert_eq!(program.exit_code(), Some(130), "it was still shutting down");
     assert_eq!(program.lines.iter().find(|line| line.contains("has not moved")), None);
 }
+
+#[test]
+fn a_request_that_waits_for_a_leader_gets_503_from_a_node_that_stood_still_past_its_deadline() {
+    on_each_driver(|driver| {
+        let [admin, own, peer] = [(); 3].map(|()| unused_address());
+        let flags = format!(
+            "--driver {driver} --admin {admin} -b {own} -c {peer} --cluster-size 3 --shutdown-timeout 1s"
+        );
+        let (mut program, address) = Program::start(
+            &format!("http://{}", unused_address()),
+            &Vec::from_iter(flags.split(' ')),
+        );
+        let mut source = Client::connect(address);
+        source.send(&request("a", 1, "", &scrape(&["up"], now_ms())));
+        until("the request waits", || {
+            text(&get(&mut Client::connect(admin), "/metrics")).contains("requests_parked_total 1")
+        });
+        program.signal(Signal::TERM);
+        until("it stops listening", || std::net::TcpStream::connect(address).is_err());
+        // A beat, by which the cores have their deadline.
+        sleep(Duration::from_millis(100));
+        program.signal(Signal::STOP);
+        sleep(Duration::from_millis(1500));
+        program.signal(Signal::CONT);
+        assert_eq!(source.answer().status, 503);
+        assert_eq!(program.exit_code(), Some(0));
+    });
+}
