@@ -1672,3 +1672,31 @@ fn a_held_request_waits_for_the_answer_about_one_of_its_series_and_goes_in_one_p
     scene.answer(under_way, Answer::Stored);
     assert_eq!(scene.poll_at(69).map(|batch| batch.places), Some(vec![0, 1]));
 }
+
+/// `a` scrapes at these seconds, and sees an exporter's own timestamps 115 and 149. Returns how many
+/// of `b`'s samples are late, once it has delivered this one between them.
+fn late_between_own_timestamps(scrapes: &[i64], second: i64) -> u64 {
+    let mut scene = Scene::empty();
+    for scrape in scrapes {
+        scene.deliver(A, &[up(*scrape)]);
+        scene.deliver(B, &[up(scrape + 4)]);
+    }
+    scene.deliver(A, &[scraped(7, 100)]);
+    scene.deliver(B, &[scraped(7, 100)]);
+    scene.deliver(A, &[scraped(7, 115)]);
+    scene.deliver(A, &[scraped(7, 149)]);
+    scene.drain_at(300);
+    scene.deliver(B, &[scraped(7, second)]);
+    scene.drain_at(400);
+    assert_eq!(scene.counts(A).stored, scrapes.len() as u64 + 3);
+    scene.counts(B).late
+}
+
+#[test]
+fn an_own_timestamp_between_two_good_scrapes_of_the_promoted_source_is_no_loss() {
+    assert_eq!(late_between_own_timestamps(&[118, 134, 150], 135), 0, "after its first scrape");
+    assert_eq!(late_between_own_timestamps(&[70, 86, 118, 134, 150], 135), 0, "after a missed one");
+    assert_eq!(late_between_own_timestamps(&[102, 118, 150], 135), 1, "it has missed that scrape");
+    assert_eq!(late_between_own_timestamps(&[118, 134, 150], 138), 1, "the time of a scrape");
+    assert_eq!(late_between_own_timestamps(&[118, 134, 150], 124), 1, "not replaced so soon");
+}

@@ -29,6 +29,7 @@ impl GroupLedger {
         // A later sample may still fill the round of a stale marker.
         if rule.is_late(link)
             && rule.stored.newest.is_some_and(|it| time + interval.half() < it.time())
+            && !rule.is_seen_later(link, interval)
         {
             if !self.gaps.on_lost(series, time, interval) {
                 self.close_round(series, (time, GapKind::Missed), interval, now);

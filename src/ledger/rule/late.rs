@@ -97,6 +97,30 @@ impl Rule<'_> {
         may_be_late && (gap().is_some_and(|(_, kind)| kind == GapKind::Missed) || is_in_open_gap())
     }
 
+    /// Returns whether a late value with a timestamp of its own was replaced before a better source's next
+    /// scrape. If that source has missed no scrape since, no round is lost.
+    pub fn is_seen_later(&self, link: Link, interval: Interval) -> bool {
+        let (sample, HeldSample { series, scope, .. }) = (self.held.stamp(link), self.held[link]);
+        let gap = self.gaps.gap_containing(series, sample.time(), interval);
+        let Some((newest, ([_, next], _))) = self.stored.newest.zip(gap) else { return false };
+        // In its first rounds, any series seems to have timestamps of its own.
+        let mut logs = self.targets.ups(scope).filter_map(|up| up.log(sample.source()));
+        self.has_own_timestamps(link)
+            && self
+                .targets
+                .interval(scope)
+                .unpack()
+                .is_some_and(|it| next - sample.time() <= it.gap)
+            && logs.all(|it| it.scrape_at(sample.time()).is_none())
+            && self.better_sources(link).any(|it| it == newest.source())
+            && self.targets.is_whole(
+                scope,
+                newest.source(),
+                [sample.time(), newest.time()],
+                interval,
+            )
+    }
+
     /// Returns whether a newly stored sample ends a gap, or lies inside one.
     pub fn may_border_gap(&self, link: Link, interval: Interval) -> bool {
         let sample = self.held.stamp(link);
