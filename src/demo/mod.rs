@@ -22,6 +22,7 @@ use sender::{DISTANT_SERIES, DISTANT_TARGET, DemoSender, SenderPlan, SenderProfi
 
 use crate::cli::Cli;
 use crate::config::Config;
+use crate::election::group_state::GroupRegistry;
 use crate::server::{self, RunningServer};
 
 /// The demo's three simulated replicas. The one with the highest weight scrapes first in each
@@ -68,6 +69,9 @@ const RETURN_MS: i64 = 9_200;
 /// When the senders stop scraping, from the start of the demo.
 const END_MS: i64 = 25_200;
 
+/// Far below the phase of the first standby, which so starts in time.
+const PROMOTION_CHECK_EVERY_MS: usize = 50;
+
 /// Time that the senders get after the last scrape to have their requests acknowledged.
 const DRAIN_TIMEOUT_MS: i64 = 2_000;
 
@@ -103,7 +107,7 @@ fn is_good(result: &DemoResult) -> bool {
 /// Runs the scripted failover, prints the table of results, and returns them.
 fn play_failover() -> Result<DemoResult, String> {
     let (endpoint, running, plan) = set_up(EndpointBehavior::Keeps, flags)?;
-    let tallies = run_script(&plan);
+    let tallies = run_script(&plan, &running.admin_state.groups);
     running.stop();
     let stored = endpoint.stop();
 
@@ -144,17 +148,23 @@ fn flags(endpoint: SocketAddr) -> Cli {
 }
 
 /// Runs the senders through the script and returns their tallies.
-fn run_script(plan: &SenderPlan) -> [SenderTally; 3] {
+fn run_script(plan: &SenderPlan, groups: &GroupRegistry) -> [SenderTally; 3] {
     let at = |after_ms| plan.clock.sleep_until(plan.start_ms + after_ms);
     for SenderProfile { name, weight, .. } in PROFILES {
         announce(&format!("demo: start '{name}', weight {weight}, {SERIES} series each second"));
     }
-    let [a, b, c] = PROFILES.map(|profile| DemoSender::start(profile, *plan));
-    let [first, ..] = PROFILES;
+    let [first, standbys @ ..] = PROFILES;
     announce(&format!(
         "demo: '{}' cannot reach '{DISTANT_TARGET}' and its {DISTANT_SERIES} series, the others can",
         first.name
     ));
+
+    let start = |profile| DemoSender::start_from(profile, *plan, plan.start_ms);
+    let a = start(first);
+    // On a busy machine a standby could be heard first, which would tell another story.
+    let has_promoted = || groups.all().values().any(|group| group.view().promoted.is_some());
+    (0..KILL_MS).step_by(PROMOTION_CHECK_EVERY_MS).take_while(|_| !has_promoted()).for_each(at);
+    let [b, c] = standbys.map(start);
 
     at(KILL_MS);
     announce(&format!("demo: kill '{}'", first.name));

@@ -79,10 +79,15 @@ pub struct DemoSender {
 impl DemoSender {
     /// Starts with the next scrape of its phase, and nothing older.
     pub fn start(profile: SenderProfile, plan: SenderPlan) -> DemoSender {
+        DemoSender::start_from(profile, plan, plan.clock.now_ms())
+    }
+
+    /// Starts with the first scrape of its phase since `from_ms`, even if that has passed.
+    pub fn start_from(profile: SenderProfile, plan: SenderPlan, from_ms: i64) -> DemoSender {
         let SenderProfile { reaches_distant_target, .. } = profile;
         let state = Mutex::new(SenderState { reaches_distant_target, ..SenderState::default() });
         let control = Arc::new(SenderControl { state, changed: Condvar::new() });
-        let mut sender = SenderThread::new(profile, plan, Arc::clone(&control));
+        let mut sender = SenderThread::new(profile, plan, from_ms, Arc::clone(&control));
         DemoSender { control, thread: thread::spawn(move || sender.run()) }
     }
 
@@ -188,8 +193,13 @@ struct SenderThread {
 }
 
 impl SenderThread {
-    fn new(profile: SenderProfile, plan: SenderPlan, control: Arc<SenderControl>) -> SenderThread {
-        let next_scrape_ms = next_scrape(&profile, &plan, plan.clock.now_ms());
+    fn new(
+        profile: SenderProfile,
+        plan: SenderPlan,
+        from_ms: i64,
+        control: Arc<SenderControl>,
+    ) -> SenderThread {
+        let next_scrape_ms = next_scrape(&profile, &plan, from_ms);
         SenderThread {
             profile,
             plan,
