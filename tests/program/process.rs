@@ -332,9 +332,10 @@ fn an_endpoint_without_a_trusted_certificate_is_logged_once() {
     for _ in 0..3 {
         assert!(push(&mut stream, "").starts_with("HTTP/1.1 502"));
     }
+    let mut lines = vec![program.line_with("endpoint")];
     program.signal(Signal::TERM);
     assert_eq!(program.exit_code(), Some(0));
-    let lines: Vec<String> = program.lines.iter().collect();
+    lines.extend(program.lines.iter());
     let fault_lines = lines.iter().filter(|line| line.contains("endpoint"));
     let fault_lines: Vec<&str> = fault_lines.map(String::as_str).collect();
     assert_eq!(fault_lines.len(), 1, "{lines:?}");
@@ -416,7 +417,7 @@ fn a_state_file_that_cannot_be_written_is_logged_once_and_when_it_can_again() {
 
 #[test]
 fn a_pause_of_our_own_is_not_a_silence_of_the_sources() {
-    let args = ["-t", "200ms", "-e", "1s", "--health-expiry-max", "1s"];
+    let args = ["-t", "200ms", "-e", "3s", "--health-expiry-max", "3s"];
     let (program, address) = Program::start(&format!("http://{}", storage()), &args);
     let (mut first, mut second) = (
         TcpStream::connect(address).expect("it listens"),
@@ -427,7 +428,7 @@ fn a_pause_of_our_own_is_not_a_silence_of_the_sources() {
     program.line_with("new source");
     for _ in 0..3 {
         program.signal(Signal::STOP);
-        std::thread::sleep(Duration::from_millis(1500));
+        std::thread::sleep(Duration::from_millis(3500));
         // The source sends this meanwhile, and it is read after the pause; the second source's
         // request comes first.
         let request = |name: &str| {

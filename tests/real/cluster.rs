@@ -315,8 +315,10 @@ impl Cluster {
         for source in &self.sources {
             let Some(replica) = &source.running else { continue };
             replica.assert_nothing_failed();
-            let foreign = stored.foreign_to(source.setup.replica, &replica.samples());
-            assert_eq!(foreign, 0, "samples that replica {} has not", source.setup.replica);
+            // A replica may send a scrape before its own queries show it.
+            await_that("the replica has all that is stored as its own", || {
+                stored.foreign_to(source.setup.replica, &replica.samples()) == 0
+            });
         }
         for node in &self.nodes {
             node.proxy.assert_handed_over(0);

@@ -494,7 +494,10 @@ fn each_identity_of_azure_gets_its_token() {
     assert_eq!(texts(&asked), texts(&[&discoveries[..], &tokens].concat()));
     let count = asked.iter().filter(|it| discoveries.contains(it)).count();
     assert_eq!(count, discoveries.len(), "a renewal needs no discovery");
-    let before = cloud.requests().len();
+    // The stand-ins may still be noting requests of the last proxy, which has another configuration.
+    let is_of_last = |it: &Value| it["path"].to_string().contains("app-service");
+    let count = || cloud.requests().iter().filter(|it| !is_of_last(it)).count();
+    let before = count();
     let command = cloud.environment(&[]);
     let mut check = Command::new(&command[0]);
     check
@@ -502,7 +505,7 @@ fn each_identity_of_azure_gets_its_token() {
         .args([env!("CARGO_BIN_EXE_highlander"), "check"])
         .arg(cloud.dir.join("azure.yml"));
     assert!(check.output().expect("it runs").status.success());
-    assert_eq!(cloud.requests().len(), before, "`check` asks no server");
+    assert_eq!(count(), before, "`check` asks no server");
 }
 
 /// Tokens live 10 s. The issuer is down for longer, and the promoted replica is killed in the middle of that. Then

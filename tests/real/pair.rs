@@ -149,8 +149,10 @@ impl Pair {
             let Some(replica) = replica else { continue };
             replica.assert_nothing_failed();
             if !setup.edition.is_agent() {
-                let foreign = stored.foreign_to(setup.replica, &replica.samples());
-                assert_eq!(foreign, 0, "samples that replica {} has not", setup.replica);
+                // A replica may send a scrape before its own queries show it.
+                await_that("the replica has all that is stored as its own", || {
+                    stored.foreign_to(setup.replica, &replica.samples()) == 0
+                });
             }
         }
         if self.running.iter().any(Option::is_none) {

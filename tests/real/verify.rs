@@ -50,9 +50,13 @@ fn it_finds_nothing_in_victoria_metrics_after_a_failover_but_a_hole_a_doubled_ro
         .filter(|it| *it < light[0] - SCRAPE_MS / 2)
         .chain(light.iter().copied())
         .collect();
-    let (hole, foreign) = (light[1], light[7] + 1);
+    // Beside a delayed scrape, a hole is two rounds wide, and a further sample no double.
+    let closest = |places: std::ops::Range<usize>, before: usize| {
+        light[places.min_by_key(|it| light[it + 1] - light[it - before]).expect("some places")]
+    };
+    let (hole, before_double, foreign) = (closest(1..3, 1), closest(4..6, 0), light[7] + 1);
     let doubled =
-        *heavy.iter().find(|it| **it > light[4]).expect("both have run for eight scrapes");
+        *heavy.iter().find(|it| **it > before_double).expect("both have run for eight scrapes");
     times.retain(|it| *it != hole);
     times.extend([doubled, foreign]);
     let storage = Storage::start(&fresh_dir("verify-faults"), Kind::OldVictoria);

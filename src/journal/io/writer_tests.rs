@@ -94,7 +94,10 @@ impl Rig {
         let core = (Arc::new(CoreWaker::new(waker)), woken);
         let mut rig = Rig { folder, thread, gate, writes, groups, core };
         let first = rig.hold(vec![0], WriteWait::UntilWritten);
-        rig.core.1.read_exact(&mut [0]).expect("the timer wakes the core");
+        // As a core does: on a busy machine the disk may have seemed slow already.
+        if !rig.thread.writer.is_slow() {
+            rig.core.1.read_exact(&mut [0]).expect("the timer wakes the core");
+        }
         assert!(rig.thread.writer.is_slow() && first.is_written().is_none());
         while rig.writes.load(Ordering::Relaxed) == 0 {
             thread::yield_now();

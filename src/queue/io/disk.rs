@@ -392,7 +392,8 @@ mod tests {
     #[test]
     fn what_takes_long_makes_it_slow_and_what_does_not_does_not() {
         let speed = DiskSpeed::start();
-        assert_eq!((speed.measure(speed.now(), || 7), speed.is_slow(speed.now())), (7, false));
+        // No time passes since this beginning, however long the thread waits for a processor.
+        assert_eq!((speed.measure(Millis(u64::MAX), || 7), speed.is_slow(speed.now())), (7, false));
         speed.measure(speed.now(), || std::thread::sleep(QUEUE_SLOW_WRITE.into()));
         assert!(speed.is_slow(speed.now()));
         speed.slow_until.store(speed.now().0, Ordering::Relaxed);

@@ -172,11 +172,15 @@ impl QueueSenderHandle {
         self.waker.wake();
     }
 
-    /// Starts no more requests, waits for those in flight until `deadline`, and ends. Unanswered
-    /// requests are sent again after the restart.
-    pub fn stop(self, deadline: Millis) -> io::Result<()> {
+    /// Starts no more requests, and gives those in flight until `deadline`.
+    pub fn begin_stop(&self, deadline: Millis) {
         self.stop_time.set(deadline);
         self.waker.wake();
+    }
+
+    /// Begins the stop, and waits for its end. Unanswered requests are sent again after the restart.
+    pub fn stop(self, deadline: Millis) -> io::Result<()> {
+        self.begin_stop(deadline);
         let late = deadline.max(self.clock.now()).after(STOP_GRACE);
         loop {
             match self.ended.recv_timeout(Duration::from(TICK_100MS)) {

@@ -291,8 +291,7 @@ fn a_hidden_page_sends_no_request_and_a_visible_one_does_at_once() {
         )
     };
     turn(true);
-    // A request in flight ends.
-    std::thread::sleep(Duration::from_secs(1));
+    browser.until("!isAsking");
     let before = fake.looks();
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(fake.looks(), before);

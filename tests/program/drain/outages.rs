@@ -15,7 +15,7 @@ use highlander::upstream::conn::EndpointId;
 use crate::authority::{Authority, Secure};
 use crate::drain::rig::{Plan, Rig, append, written};
 use crate::drain::sink::{Id, NO_CONTENT, Sink, answer, id_of};
-use crate::support::{Folder, until, unused_address};
+use crate::support::{Folder, PATIENCE, until, unused_address};
 
 fn ids(range: std::ops::RangeInclusive<u64>) -> Vec<Id> {
     range.map(|number| (1, number)).collect()
@@ -164,12 +164,12 @@ fn an_endpoint_that_hangs_is_given_up_and_asked_again() {
         }
         NO_CONTENT.to_vec()
     });
-    let plan = Plan { stanza: "remote_timeout: 1s", ..Plan::before(sink.address) };
+    let plan = Plan { stanza: "remote_timeout: 5s", ..Plan::before(sink.address) };
     let rig = Rig::start(folder.path(), &plan);
     let start = Instant::now();
     rig.append(1, &ids(1..=3), 0);
     rig.await_drained();
-    assert!(start.elapsed() >= Duration::from_secs(1));
+    assert!(start.elapsed() >= Duration::from_secs(5));
     assert_eq!(sink.ids(), [vec![(1, 1)], ids(1..=3)].concat());
     rig.stop();
 }
@@ -192,10 +192,24 @@ fn a_request_that_cannot_be_sent_does_not_hold_up_the_rest() {
 #[test]
 fn requests_in_flight_at_the_shutdown_are_waited_for_and_not_repeated() {
     let folder = Folder::new();
-    let sink = Sink::taking(Duration::from_millis(300));
+    let (release, released) = crossbeam::channel::bounded::<()>(0);
+    let sink = Sink::start(move |_, before| {
+        match before {
+            1 => {
+                let _ = released.recv();
+                // A sender that does not wait is gone by then.
+                std::thread::sleep(Duration::from_millis(300));
+            }
+            2 => std::thread::sleep(3 * PATIENCE),
+            _ => {}
+        }
+        NO_CONTENT.to_vec()
+    });
     let rig = Rig::start(folder.path(), &Plan::before(sink.address));
     rig.append(1, &ids(1..=4), 0);
     sink.await_count(2);
+    rig.begin_stop();
+    drop(release);
     rig.stop();
     assert_eq!(sink.ids(), ids(1..=2), "no more was begun");
     let rig = Rig::start(folder.path(), &Plan::before(sink.address));

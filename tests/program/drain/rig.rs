@@ -38,6 +38,9 @@ use crate::append::append_of;
 use crate::drain::sink::Id;
 use crate::support::PATIENCE;
 
+/// How long a stop waits for requests in flight.
+const STOP_MAX: Millis = Millis(10_000);
+
 /// Makes a sender check its timeouts, as a core does at each tick.
 async fn last_tick(near: SenderHandle, kind: DriverKind) {
     let (mut waker, heard) = UnixStream::pair().expect("a pair of sockets");
@@ -87,6 +90,7 @@ pub struct Rig {
     heard: Receiver<(u64, AppendOutcome)>,
     /// The sender's loop goes on as long as this stream is open.
     pub looping: UnixStream,
+    log: Log,
 }
 
 impl Rig {
@@ -130,13 +134,13 @@ impl Rig {
             decoded_bytes_max: 32 << 20,
             seed: 5,
             clock,
-            log,
+            log: log.clone(),
             counters: counters.clone(),
         };
         let (sender, work) = QueueSenderHandle::new(&running, heard, start).expect("a thread");
         let (looping, end) = UnixStream::pair().expect("a pair of sockets");
         let (waiting, heard) = OutcomeSender::new(Box::new(|| {}));
-        let rig = Rig { queue: running, sender, counters, clock, waiting, heard, looping };
+        let rig = Rig { queue: running, sender, counters, clock, waiting, heard, looping, log };
         (rig, work, end)
     }
 
@@ -198,10 +202,16 @@ impl Rig {
         }
     }
 
+    /// Lets the sender begin no further request.
+    pub fn begin_stop(&self) {
+        self.sender.begin_stop(self.clock.now().after(STOP_MAX));
+    }
+
     pub fn stop(self) {
-        let deadline = self.clock.now().after(Millis(10_000));
+        let deadline = self.clock.now().after(STOP_MAX);
         self.sender.stop(deadline).expect("it ends well");
         self.queue.stop();
+        self.log.flush();
     }
 
     /// Stops without waiting for requests that are being sent.

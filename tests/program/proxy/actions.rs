@@ -95,8 +95,8 @@ fn a_pinned_source_takes_over_without_a_sample_lost_or_doubled() {
     let (status, answer) = post(&proxy, "/-/pin?source=light");
     assert_eq!(status, 202, "{answer}");
     await_seat(&proxy, "light", true);
+    until("the wish is fulfilled", || group(&proxy)["wish"].is_null());
     let state = group(&proxy);
-    assert_eq!(state["wish"], Value::Null);
     assert_eq!(state["sources"][0]["why_not"], "the promoted one is pinned");
     assert_eq!(state["sources"][1]["why_not"], Value::Null);
     assert_eq!(post(&proxy, "/-/pin?source=light").0, 200, "it is already");

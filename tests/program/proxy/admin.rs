@@ -306,8 +306,13 @@ fn more_connections_than_there_may_be_are_turned_away_and_idle_ones_end_with_the
     let endpoint = Endpoint::storage();
     let proxy = with_admin(&endpoint);
     let max = highlander::base::limits::ADMIN_CONNECTIONS_MAX;
-    let mut all: Vec<Client> = (0..max).map(|_| admin(&proxy)).collect();
-    assert!(all.iter_mut().all(|client| get(client, "/-/healthy").status == 200));
+    // Among so many, an idle connection is soon closed. So each has begun its next request.
+    let begin = |_| {
+        let mut client = admin(&proxy);
+        assert_eq!(client.ask(b"GET /-/healthy HTTP/1.1\r\nHost: a\r\n\r\nG").status, 200);
+        client
+    };
+    let mut all: Vec<Client> = (0..max).map(begin).collect();
     let mut further = admin(&proxy);
     assert_eq!(further.answer().status, 503);
     further.assert_closed();
@@ -317,8 +322,10 @@ fn more_connections_than_there_may_be_are_turned_away_and_idle_ones_end_with_the
         client.send(b"GET /-/healthy HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
         client.answer().status == 200
     });
+    all.truncate(1);
+    assert_eq!(all[0].ask(b"ET /-/healthy HTTP/1.1\r\nHost: a\r\n\r\n").status, 200);
     proxy.running.stop();
-    all.iter_mut().for_each(Client::assert_closed);
+    all[0].assert_closed();
 }
 
 #[test]

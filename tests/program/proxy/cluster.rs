@@ -374,7 +374,10 @@ pub fn forged_pass() -> RelayToken {
 fn a_forged_relay_token_makes_no_client_another_source() {
     let endpoint = Endpoint::storage();
     let ports = ports(1);
-    let node = start("epoll", endpoint.address, &ports, 0);
+    let node = Proxy::with("epoll", endpoint.address, |cli| {
+        node(&ports, 0)(cli);
+        cli.health_expiry = Some("60s".into());
+    });
     let at = long_ago_ms();
     assert_eq!(ask(&node, &write("a", 9, Protocol::V1, at, 1.0)).status, 204);
     let pass = forged_pass();
@@ -506,12 +509,10 @@ fn mirrored_the_one_that_takes_the_lead_has_what_a_dead_source_and_its_standby_p
     let of_a = Vec::from_iter((0..10).map(|scrape| (at + scrape * 1000, 1.0)));
     until("the leader has sent the promoted source's scrapes", || stored(&endpoint).len() >= 10);
     assert_eq!(stored(&endpoint), of_a);
-    let leader =
-        nodes.iter().position(|it| count(it, Counter::LeadChanges) == 1).expect("one leads");
-    assert_eq!(count(&nodes[1 - leader], Counter::Held), 20);
+    assert_eq!(count(&nodes[1 - first], Counter::Held), 20);
     // The promoted source and the leader die at once, before the leader has noticed.
     let mut nodes = Vec::from(nodes);
-    nodes.remove(leader).running.stop();
+    nodes.remove(first).running.stop();
     for scrape in 10..15 {
         push(&nodes, "b", scrape * 1000 + 300, 2.0);
     }

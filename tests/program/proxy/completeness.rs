@@ -131,7 +131,7 @@ fn samples_that_are_throttled_just_before_a_stop_are_listed_after_the_restart() 
     };
     let rig = start();
     let at = be_throttled(&rig);
-    rig.stop();
+    assert_stop_writes(|| drop(rig.stop()), &hold_dir.path().join("losses.json"), "throttled");
     assert_two_rounds_throttled(&start(), at);
 }
 
@@ -152,7 +152,7 @@ fn a_silence_is_never_all_well_and_is_remembered_over_a_restart() {
     assert!(
         status["losses"][0]["to"].is_null() && status["groups"][0]["sources"][0]["lost"] == true
     );
-    proxy.running.stop();
+    assert_stop_writes(|| proxy.running.stop(), &folder.path().join("losses.json"), "silence");
     let proxy = start();
     assert_eq!(await_status(&proxy, Value::is_object)["losses"][0]["from"], began);
     let status = await_status(&proxy, |it| {
@@ -382,8 +382,11 @@ fn senders_to_two_databases_or_workspaces_are_not_merged_unseen() {
             .zip(urls)
             .map(|(name, url)| (*name, url, proxy.connect()))
             .collect::<Vec<_>>();
+        // Uneven times would look like two servers behind one name.
+        let mut time = now_ms();
         let status = await_status(&proxy, |it| {
-            let body = scrape(&["one"], now_ms());
+            time += 50;
+            let body = scrape(&["one"], time);
             for (name, url, client) in &mut senders {
                 let mut push = request(name, u64::from(*name == "a"), "", &body);
                 push.splice("POST ".len().."POST /api/v1/write?".len(), url.bytes());

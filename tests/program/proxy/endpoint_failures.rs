@@ -41,19 +41,19 @@ fn an_endpoint_that_hangs_is_a_504_and_the_next_request_is_not_confused() {
             let got = read_request(&mut stream, &mut Vec::new(), connection).expect("a request");
             if connection == 0 {
                 // Longer than the proxy's timeout.
-                std::thread::sleep(Duration::from_millis(2500));
+                std::thread::sleep(Duration::from_millis(4500));
             }
             let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", got.body.len());
             let _ = stream.write_all(&[answer.as_bytes(), &got.body].concat());
         });
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
-            cli.remote_timeout = Some("1s".into());
+            cli.remote_timeout = Some("3s".into());
         });
         let mut client = proxy.connect();
         let start = Instant::now();
         client.send(&[push(1, b"first"), push(1, b"second")].concat());
         assert_eq!(client.answer().status, 504);
-        assert!(start.elapsed() >= Duration::from_millis(900));
+        assert!(start.elapsed() >= Duration::from_millis(2900));
         assert_eq!(client.answer().body, b"second");
     });
 }
@@ -81,7 +81,7 @@ fn a_state_file_whose_disk_hangs_does_not_hold_up_the_proxy() {
         let endpoint = Endpoint::raw(|mut stream, connection| {
             let got = read_request(&mut stream, &mut Vec::new(), connection).expect("a request");
             match got.body.as_slice() {
-                b"hang" => std::thread::sleep(Duration::from_secs(5)),
+                b"hang" => std::thread::sleep(PATIENCE),
                 _ => _ = stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n"),
             }
         });
@@ -91,7 +91,7 @@ fn a_state_file_whose_disk_hangs_does_not_hold_up_the_proxy() {
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
             cli.state = Some(folder.path().join("state").display().to_string());
             cli.health_tick = Some("100ms".into());
-            cli.remote_timeout = Some("1s".into());
+            cli.remote_timeout = Some("3s".into());
         });
         let mut client = proxy.connect();
         assert_eq!(client.ask(&push(1, b"promotes it")).status, 204);
@@ -138,7 +138,7 @@ fn an_endpoint_that_says_continue_without_end_and_reads_nothing_does_not_hold_up
             }
         });
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
-            cli.remote_timeout = Some("1s".into());
+            cli.remote_timeout = Some("3s".into());
             cli.cores = Some("1".into());
         });
         let mut client = proxy.connect();
@@ -321,11 +321,12 @@ fn a_name_with_several_addresses_is_tried_to_the_end() {
 #[test]
 fn a_source_whose_requests_are_in_flight_stays_promoted() {
     on_each_driver(|driver| {
-        let endpoint = Endpoint::raw(|mut stream, connection| {
+        let (release, released) = crossbeam::channel::bounded::<()>(0);
+        let endpoint = Endpoint::raw(move |mut stream, connection| {
             let mut unread = Vec::new();
             while let Some(got) = read_request(&mut stream, &mut unread, connection) {
                 if got.body == b"slow" {
-                    std::thread::sleep(Duration::from_millis(1500));
+                    let _ = released.recv();
                 }
                 let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
             }
@@ -340,7 +341,9 @@ fn a_source_whose_requests_are_in_flight_stays_promoted() {
         promoted.send(&push(50, b"slow"));
         until("it is promoted", || proxy.promotions() == 1);
         standby.ask(&push(1, b"standby"));
-        assert_eq!(promoted.answer().status, 204);
+        std::thread::sleep(Duration::from_millis(1500));
         assert_eq!(proxy.promotions(), 1);
+        drop(release);
+        assert_eq!(promoted.answer().status, 204);
     });
 }

@@ -123,8 +123,14 @@ pub fn assert_filled_by_standby(node: &Proxy, endpoint: &Endpoint, start: i64) {
             push_until_accepted(node, &write(source, 1, Protocol::V1, at, value));
         }
     };
+    let answered = || {
+        [Counter::Held, Counter::Forwarded, Counter::Relayed, Counter::Refused]
+            .map(|it| node.count(it))
+    };
+    let before = answered();
     std::thread::scope(|scope| {
         scope.spawn(|| push("a", BACK..END, 0, 1.0));
+        until("the first is back", || answered() != before);
         std::thread::sleep(Duration::from_millis(700));
         push("b", PUSHED..END, 300, 2.0);
     });
@@ -298,9 +304,7 @@ fn a_source_promoted_just_before_the_end_is_written_down() {
         });
         let mut a = proxy.connect();
         assert_eq!(a.ask(&write("a", 1, Protocol::V1, now_ms(), 1.0)).status, 204);
-        proxy.running.stop();
-        let kept = std::fs::read_to_string(&file).expect("it was written");
-        assert!(kept.contains("named\ta"), "{kept}");
+        assert_stop_writes(|| proxy.running.stop(), &file, "named\ta");
     });
 }
 

@@ -9,7 +9,6 @@ use highlander::cli::Cli;
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
 
-use crate::proxy::cluster::ask;
 use crate::proxy::handover::{now_ms, quick, stored, write};
 use crate::support::*;
 
@@ -36,8 +35,8 @@ pub fn of_standby(start: i64, scrape: i64) -> Vec<u8> {
 
 /// The standby gets further than the promoted source. Returns the connections: while they are open, no source is lost.
 pub fn push_with_standby_ahead(node: &Proxy, start: i64) -> [Client; 2] {
-    assert_eq!(ask(node, &of_promoted(start, 0)).status, 204);
     let (mut a, mut b) = (node.connect(), node.connect());
+    until("the node leads", || a.ask(&of_promoted(start, 0)).status == 204);
     for scrape in 1..OF_STANDBY {
         assert_eq!(b.ask(&of_standby(start, scrape)).status, 204);
         if scrape < OF_PROMOTED {
@@ -152,7 +151,7 @@ fn a_full_folder_refuses_the_standby_and_not_the_promoted_source() {
     let mut answers = (0..1000).map(|late| b.ask(&of_standby(start + late, OF_STANDBY)));
     let refused = answers.find(|it| it.status != 204).expect("they do not all fit");
     assert!(refused.status == 503 && find(&refused.body, b"--hold-dir").is_some(), "{refused:?}");
-    assert!(proxy.count(Counter::HoldDirUnwritten) > 0);
+    until("it is counted", || proxy.count(Counter::HoldDirUnwritten) > 0);
     assert_eq!(a.ask(&of_promoted(start, OF_PROMOTED)).status, 204);
     let bytes: u64 = files(&folder).iter().flat_map(fs::metadata).map(|it| it.len()).sum();
     assert!((32 << 10..=64 << 10).contains(&bytes), "{bytes}");

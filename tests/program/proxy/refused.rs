@@ -52,7 +52,8 @@ fn series_of_a_receiver_that_is_away_wait_at_their_source_and_cost_no_further_re
     let rig = Rig::start(&storage, Way::Direct);
     let (mut source, push) =
         (rig.proxy.connect(), request("a", 1, "", &scrape(&names(100), now_ms())));
-    let (began, mut tries) = (Instant::now(), 0);
+    assert_eq!(source.ask(&push).status, 503);
+    let (began, mut tries) = (Instant::now(), 1);
     while began.elapsed() < OUTAGE {
         assert_eq!(source.ask(&push).status, 503);
         tries += 1;
@@ -309,7 +310,7 @@ fn an_operator_skips_the_request_that_blocks_a_queue_and_learns_what_it_held() {
     let refusals: [fn() -> Verdict; 2] = [
         || Verdict::refuse(500, "can't store that"),
         || {
-            sleep(Duration::from_secs(3));
+            sleep(PATIENCE);
             Verdict::close()
         },
     ];
@@ -317,7 +318,7 @@ fn an_operator_skips_the_request_that_blocks_a_queue_and_learns_what_it_held() {
         let storage =
             Storage::start(move |got| if got.has("bad") { refusal() } else { Verdict::take() });
         let rig = Rig::with(&storage, Way::Queued, Folder::new(), "", |cli| {
-            cli.remote_timeout = Some("1s".into());
+            cli.remote_timeout = Some("3s".into());
         });
         let (code, said) = rig.ctl(&["skip"]);
         assert!(code == Some(1) && said.contains("no such request"), "{said}");

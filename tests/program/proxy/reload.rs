@@ -353,11 +353,12 @@ fn held_requests_are_sent_on_with_another_head_when_the_promoted_source_dies() {
 #[test]
 fn a_reload_in_the_midst_of_an_open_hand_over_costs_no_sample() {
     on_each_driver(|driver| {
-        // The endpoint is slow while the held requests are sent on.
-        let slow = Arc::new(AtomicUsize::new(0));
-        let patience = slow.clone();
+        // The endpoint answers this many requests, so the hand-over waits for each reload.
+        let allowed = Arc::new(AtomicUsize::new(7));
+        let (limit, seen) = (allowed.clone(), AtomicUsize::new(0));
         let constant = Endpoint::start(move |_| {
-            thread::sleep(Duration::from_millis(patience.load(Ordering::Relaxed) as u64));
+            let number = seen.fetch_add(1, Ordering::Relaxed);
+            until("it may answer", || number < limit.load(Ordering::Relaxed));
             b"HTTP/1.1 204 No Content\r\n\r\n".to_vec()
         });
         let other = Endpoint::storage();
@@ -372,14 +373,15 @@ fn a_reload_in_the_midst_of_an_open_hand_over_costs_no_sample() {
             }
             assert_eq!(light.ask(&write("l", 1, Protocol::V1, at + 600, 2.0)).status, 204);
         }
-        slow.store(100, Ordering::Relaxed);
         drop(heavy);
         until("the held ones are sent on", || constant.got().len() > 7);
         rig.reload(&remote_write(&[b, a])).expect("it is good");
+        allowed.store(10, Ordering::Relaxed);
         until("more of them are", || constant.got().len() > 10);
         rig.reload(&remote_write(&[("a", &constant, "/y", BOB)])).expect("it is good");
         // Live requests wait for their turn meanwhile.
         assert_eq!(light.ask(&write("l", 1, Protocol::V1, start + 20_600, 2.0)).status, 204);
+        allowed.store(usize::MAX, Ordering::Relaxed);
         await_hand_overs(&rig.proxy, 1);
         // The live request was acknowledged, and is no part of the hand-over.
         until("the live one is sent on", || stored(&constant).contains(&(start + 20_600, 2.0)));
@@ -513,7 +515,8 @@ fn a_queue_is_opened_and_kept_and_what_was_kept_is_sent_when_it_is_back() {
         let keep = queued("keep");
         rig.reload(&with_queue(&one, &two, "", &keep)).expect("a queue is opened");
         assert_eq!(client.ask(&packed(b"1")).status, 204);
-        until("it is sent", || bodies(&two) == [b"1"]);
+        until("it is taken", || rig.proxy.count(Counter::QueueSent) == 1);
+        assert_eq!(bodies(&two), [b"1"]);
         STATUS.store(503, Ordering::Relaxed);
         assert_eq!(client.ask(&packed(b"2")).status, 204);
         assert_eq!(client.ask(&packed(b"3")).status, 204);

@@ -254,13 +254,19 @@ fn change_leader(mode: &str) -> (BTreeMap<String, Vec<i64>>, i64) {
     }
     let start = now_ms();
     (0..PLACED).for_each(|round| push_round(&mut pods, start, round));
-    let leads = |node: &Proxy| promoted(node).len() == 2;
-    let leader = nodes.iter().position(leads).expect("one knows both shards");
+    let (mut pushed, mut leader) = (PLACED, None);
+    until("one knows both shards", || {
+        push_round(&mut pods, start, pushed);
+        pushed += 1;
+        leader = nodes.iter().position(|node| promoted(node).len() == 2);
+        leader.is_some()
+    });
+    let leader = leader.expect("it was awaited");
     pods = reach(&nodes[1 - leader]).into();
     nodes.remove(leader).running.stop();
     // To list the series takes ten seconds at least.
-    let rounds = PLACED + 10;
-    (PLACED..rounds).for_each(|round| push_round(&mut pods, start, round));
+    let rounds = pushed + 10;
+    (pushed..rounds).for_each(|round| push_round(&mut pods, start, round));
     assert_eq!(promoted(&nodes[0]), ["0-a", "1-a"]);
     (stored(&endpoint, start), rounds as i64)
 }

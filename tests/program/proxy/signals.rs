@@ -111,8 +111,10 @@ fn a_health_check_on_the_data_port_is_no_source_beside_writers_and_keeps_none_al
         }
     };
     let checks = || ["?highlander_weight=9", "?highlander_source=a&highlander_weight=1"].map(check);
-    check("?highlander_weight=9");
-    assert!(await_status(&proxy, |it| it["ready"] == true)["groups"][0]["promoted"].is_string());
+    await_status(&proxy, |it| {
+        check("?highlander_weight=9");
+        it["ready"] == true && it["groups"][0]["promoted"].is_string()
+    });
     let mut writer = proxy.connect();
     await_status(&proxy, |it| {
         assert!(writer.ask(&write_with("")).status < 300);

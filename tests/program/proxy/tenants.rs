@@ -114,8 +114,7 @@ fn users_and_tokens_are_tenants_on_request_and_no_secret_is_shown() {
     });
     assert_eq!(stored, [1, 2, 4, 5, 6]);
     assert!(shown.contains("tenant=\"authorization=user:team2\""), "{shown}");
-    let state = std::fs::read_to_string(state).expect("it is written at the end");
-    assert!(state.contains("team2"), "{state}");
+    let state = await_file(&state, "team2");
     for secret in ["hush", &BASE64_STANDARD.encode("team2:hush")] {
         assert!(!shown.contains(secret) && !state.contains(secret), "{shown}{state}");
     }

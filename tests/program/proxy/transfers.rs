@@ -139,9 +139,12 @@ fn a_rolling_restart_in_an_outage_with_a_dead_promoted_source_keeps_the_standbys
     for mode in MODES {
         let scene = Scene::new(mode, 10);
         let leader = scene.node(0);
-        scene.push_healthy(&leader);
-        scene.is_down.store(true, Ordering::SeqCst);
         let mut open = leader.connect();
+        for round in 0..HEALTHY {
+            until("it is taken", || open.ask(&scene.round(A, round)).status == 204);
+            scene.push(&leader, B, round);
+        }
+        scene.is_down.store(true, Ordering::SeqCst);
         assert_eq!(open.ask(&scene.round(A, HEALTHY)).status, 503);
         (HEALTHY..20).for_each(|round| scene.push(&leader, B, round));
         drop(open);

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use highlander::cli::Cli;
+use highlander::election::io::state_file::StateFile;
 
 use crate::proxy::evidence::*;
 use crate::proxy::handover::{long_ago_ms, now_ms};
@@ -41,6 +42,9 @@ fn a_group_that_does_not_return_after_a_restart_is_missed_until_it_is_retired() 
         groups.all().values().filter_map(|it| it.progress()).any(|it| it.interval_max.0 < u64::MAX)
     });
     rig.stop();
+    until("it is written down", || {
+        StateFile::open(&folder.path().join("state")).is_ok_and(|it| it.progress().next().is_some())
+    });
 
     let rig = rig_with(&storage, with_state);
     rig.await_wrong(&["nothing is promoted", "highlander ctl retire"]);
@@ -80,7 +84,7 @@ fn a_removed_hold_directory_is_reported_and_made_again() {
         round += 1;
         rig.status()["wrong"].to_string().contains("has lost files")
     });
-    assert!(dir.exists());
+    until("it is made again", || dir.exists());
 }
 
 #[test]
