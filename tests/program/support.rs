@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use highlander::base::limits::STATE_WRITE_DEADLINE;
 use highlander::cli::Cli;
 use highlander::config::Config;
 use highlander::election::group_view::Cause;
@@ -452,18 +451,6 @@ pub fn await_file(path: &Path, part: &str) -> String {
     let read = || std::fs::read_to_string(path).unwrap_or_default();
     until(&format!("{} contains {part}", path.display()), || read().contains(part));
     read()
-}
-
-/// Asserts that `stop` writes `part` into a file before it returns, unless the disk is too slow for that.
-pub fn assert_stop_writes(stop: impl FnOnce(), path: &Path, part: &str) {
-    let start = Instant::now();
-    stop();
-    let is_written = std::fs::read_to_string(path).is_ok_and(|it| it.contains(part));
-    assert!(
-        is_written || start.elapsed() >= Duration::from(STATE_WRITE_DEADLINE),
-        "it has not waited"
-    );
-    await_file(path, part);
 }
 
 /// A body that differs at each place, so that a shifted copy is noticed.

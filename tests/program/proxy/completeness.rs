@@ -131,7 +131,8 @@ fn samples_that_are_throttled_just_before_a_stop_are_listed_after_the_restart() 
     };
     let rig = start();
     let at = be_throttled(&rig);
-    assert_stop_writes(|| drop(rig.stop()), &hold_dir.path().join("losses.json"), "throttled");
+    rig.stop();
+    await_file(&hold_dir.path().join("losses.json"), "throttled");
     assert_two_rounds_throttled(&start(), at);
 }
 
@@ -152,7 +153,8 @@ fn a_silence_is_never_all_well_and_is_remembered_over_a_restart() {
     assert!(
         status["losses"][0]["to"].is_null() && status["groups"][0]["sources"][0]["lost"] == true
     );
-    assert_stop_writes(|| proxy.running.stop(), &folder.path().join("losses.json"), "silence");
+    proxy.running.stop();
+    await_file(&folder.path().join("losses.json"), "silence");
     let proxy = start();
     assert_eq!(await_status(&proxy, Value::is_object)["losses"][0]["from"], began);
     let status = await_status(&proxy, |it| {

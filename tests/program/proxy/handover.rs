@@ -304,7 +304,8 @@ fn a_source_promoted_just_before_the_end_is_written_down() {
         });
         let mut a = proxy.connect();
         assert_eq!(a.ask(&write("a", 1, Protocol::V1, now_ms(), 1.0)).status, 204);
-        assert_stop_writes(|| proxy.running.stop(), &file, "named\ta");
+        proxy.running.stop();
+        await_file(&file, "named\ta");
     });
 }
 

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{sleep, spawn};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use highlander::base::limits::CORE_STUCK;
+use highlander::base::limits::{CORE_STUCK, STATE_WRITE_DEADLINE};
 use highlander::runtime::metrics::Counter;
 use rustix::process::Signal;
 
@@ -112,4 +112,24 @@ fn a_request_that_waits_for_a_leader_gets_503_from_a_node_that_stood_still_past_
         assert_eq!(source.answer().status, 503);
         assert_eq!(program.exit_code(), Some(0));
     });
+}
+
+#[test]
+fn a_stop_waits_for_the_last_write_of_the_state_and_of_the_losses_until_its_deadline() {
+    let storage = Storage::start(|_| Verdict::refuse(400, "bad"));
+    for hanging in ["state.new", "hold/losses.new"] {
+        let folder = Folder::new();
+        let path = |name| folder.path().join(name);
+        std::fs::create_dir(path("hold")).expect("the folder is ours");
+        make_fifo(&path(hanging));
+        let proxy = Proxy::with("epoll", storage.endpoint.address, |cli| {
+            cli.state = Some(path("state").display().to_string());
+            cli.hold_dir = Some(path("hold").display().to_string());
+        });
+        let push = request("a", 1, "", &scrape(&["up"], now_ms()));
+        assert_eq!(proxy.connect().ask(&push).status, 400);
+        let start = Instant::now();
+        proxy.running.stop();
+        assert!(start.elapsed() >= Duration::from(STATE_WRITE_DEADLINE), "{hanging}");
+    }
 }
