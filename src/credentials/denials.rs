@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
 
 use crate::base::time::Millis;
+use crate::wire::http::tenant::TenantHeaders;
 
 /// Limit on tracked tenant and path pairs. An evicted pair only gets one more 503.
 const DENIAL_KEYS_MAX: usize = 4096;
@@ -19,12 +20,10 @@ const DENIAL_KEYS_MAX: usize = 4096;
 pub struct DenialKey(u64);
 
 impl DenialKey {
-    pub fn of(head: &[u8]) -> DenialKey {
+    pub fn of(head: &[u8], tenants: &TenantHeaders) -> DenialKey {
         let text = String::from_utf8_lossy(head).to_ascii_lowercase();
-        let names_tenant = |line: &&str| {
-            let name = line.split(':').next().unwrap_or_default();
-            name.contains("tenant") || name.contains("orgid")
-        };
+        let names_tenant =
+            |line: &&str| tenants.may_contain(line.split(':').next().unwrap_or_default());
         let lines = text.lines().take(1).chain(text.lines().filter(names_tenant));
         DenialKey(XxHash3_64::oneshot(lines.collect::<String>().as_bytes()))
     }
@@ -81,9 +80,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_header_that_names_a_tenant_tells_denials_apart() {
+        let tenants = TenantHeaders::with(&["X-Team".to_owned()]);
+        let key = |line: &str| DenialKey::of(format!("POST /w\r\n{line}\r\n").as_bytes(), &tenants);
+        for name in ["AccountID", "ProjectID", "THANOS-TENANT", "X-Team", "My-Tenant"] {
+            assert_ne!(key(&format!("{name}: 1")), key(&format!("{name}: 2")), "{name}");
+        }
+        assert_eq!(key("Retry-Attempt: 1"), key("Retry-Attempt: 2"));
+    }
+
+    #[test]
     fn a_denial_is_final_only_for_a_credential_that_was_fetched_after_the_first_of_its_tenant() {
         let place = |tenant, length| {
-            DenialKey::of(format!("POST /w HTTP/1.1\r\nX-Scope-OrgID: {tenant}\r\nContent-Length: {length}\r\n\r\n").as_bytes())
+            DenialKey::of(format!("POST /w HTTP/1.1\r\nX-Scope-OrgID: {tenant}\r\nContent-Length: {length}\r\n\r\n").as_bytes(), &TenantHeaders::default())
         };
         let mut denials = Denials::default();
         let mut deny = |tenant, fetched, now| {

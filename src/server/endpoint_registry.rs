@@ -163,6 +163,7 @@ impl EndpointRegistry {
             route: Arc::new(setting.route(&config.instance_id)),
             credentials,
             loan_rules: setting.loan_rules(),
+            tenant_headers: config.recognition.tenant_headers.clone(),
             relabelling: Relabelling::new(
                 setting.relabel_rules.clone(),
                 before.map(|(_, it)| &it.relabelling),

@@ -30,6 +30,7 @@ use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::head::Head;
 use crate::wire::http::loan::{Loan, LoanRules};
 use crate::wire::http::rewrite::Route;
+use crate::wire::http::tenant::TenantHeaders;
 use crate::wire::remote_write::converted::ConvertedHistograms;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -50,6 +51,7 @@ pub struct Endpoint {
     pub credentials: Option<CredentialRenewer>,
     /// `None` if the endpoint has no credentials, or its URL sets the whole path.
     pub loan_rules: Option<LoanRules>,
+    pub tenant_headers: TenantHeaders,
     /// Whether the endpoint is reached directly or through an outbound proxy.
     pub way_out: WayOut,
     /// The endpoint's addresses, or its outbound proxy's if it has one.
@@ -537,6 +539,7 @@ mod tests {
                     .expect("an address"),
                 credentials: None,
                 loan_rules: None,
+                tenant_headers: Default::default(),
                 relabelling: Relabelling::default(),
                 secret_files: SecretFiles::default(),
                 way_out: WayOut::Direct,

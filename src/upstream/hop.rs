@@ -5,6 +5,7 @@
 //! neither, and their requests pass unchanged.
 
 use crate::base::time::Millis;
+use crate::credentials::denials::DenialKey;
 use crate::credentials::io::renewer::CredentialRenewer;
 use crate::upstream::conn::Destination;
 use crate::upstream::endpoint::Recipient;
@@ -58,15 +59,16 @@ impl Hop<'_> {
             last_error.note(context.now(), || error.to_string());
             return Err(error);
         }
+        let place = || DenialKey::of(outgoing.head(), &to.endpoint().tenant_headers);
         if let Some(renewer) = self.credentials.filter(|_| answer.status < 300) {
-            renewer.on_taken(outgoing.head());
+            renewer.on_taken(place);
         }
         if let Some((renewer, lease)) = self.credentials.zip(lease).filter(|_| answer.status >= 400)
         {
             exchange::await_error_message(context, slot, &mut conn, &answer).await;
             lease.credential.redact_in(&mut conn.reader.bytes[answer.bytes..]);
             if matches!(answer.status, 401 | 403)
-                && !renewer.is_denial_final(outgoing.head(), &lease, context.now())
+                && !renewer.is_denial_final(place(), &lease, context.now())
             {
                 last_error.note(context.now(), || exchange::error_message(&conn, &answer));
                 exchange::log_answer(context, id, &conn, &answer);

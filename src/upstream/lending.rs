@@ -49,6 +49,9 @@ impl Recipient<'_> {
             return Err(SendError::NotLent);
         }
         endpoint.history.last_remark.note(self.context.now(), || describe("went without them"));
-        Ok((head_without_credentials(&endpoint.route, &head), CredentialPolicy::Removed))
+        Ok((
+            head_without_credentials(&endpoint.route, &endpoint.tenant_headers, &head),
+            CredentialPolicy::Removed,
+        ))
     }
 }

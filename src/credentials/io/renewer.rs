@@ -118,13 +118,12 @@ impl CredentialRenewer {
         self.shared.fault.load().as_ref().map(|message| format!("{lack}: {message}"))
     }
 
-    /// Handles a 401 or 403 for a request with this head. Returns `true` if renewing the credential
+    /// Handles a 401 or 403 for a tenant and path. Returns `true` if renewing the credential
     /// is not expected to help.
-    pub fn is_denial_final(&self, head: &[u8], used: &Lease, now: Millis) -> bool {
+    pub fn is_denial_final(&self, place: DenialKey, used: &Lease, now: Millis) -> bool {
         if now >= used.used_until {
             return false;
         }
-        let place = DenialKey::of(head);
         let denial = self.shared.denials.update(|it| it.on_denied(place, used.asked, now));
         if denial == Denial::First {
             // A full channel means that the thread will renew anyway.
@@ -133,10 +132,10 @@ impl CredentialRenewer {
         denial == Denial::Final
     }
 
-    /// Forgets an earlier denial, after the endpoint has accepted a request with this head.
-    pub fn on_taken(&self, head: &[u8]) {
+    /// Forgets an earlier denial, after the endpoint has accepted a request for that tenant and path.
+    pub fn on_taken(&self, place: impl FnOnce() -> DenialKey) {
         let denials = self.shared.denials.load();
-        let place = (!denials.is_empty()).then(|| DenialKey::of(head));
+        let place = (!denials.is_empty()).then(place);
         if let Some(place) = place.filter(|it| denials.contains(*it)) {
             self.shared.denials.update(|it| it.on_taken(place));
         }

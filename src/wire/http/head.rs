@@ -16,9 +16,6 @@ use crate::base::limits::{
     RELAYED_HEAD_EXTRA_BYTES, RELAYED_HEADERS_EXTRA, TARGET_BYTES_MAX,
 };
 
-/// Headers that name tenants, in lower case.
-pub const TENANT_HEADERS: [&str; 4] = ["accountid", "projectid", "thanos-tenant", "x-scope-orgid"];
-
 /// Memory for the header lines of one head, on the caller's stack.
 pub type HeaderRoom<'b> = [MaybeUninit<Header<'b>>; HEADERS_MAX + RELAYED_HEADERS_EXTRA];
 
@@ -113,8 +110,6 @@ pub struct Head<'b> {
     pub names_hop_by_hop: bool,
     /// `X-Scope-OrgID`, if it comes exactly once.
     pub tenant: Option<&'b [u8]>,
-    /// Another header of [`TENANT_HEADERS`] is there.
-    pub has_other_tenant_header: bool,
     /// `Content-Type`, if it comes exactly once.
     pub content_type: Option<&'b [u8]>,
     /// `Content-Encoding`, if it comes exactly once.
@@ -226,7 +221,6 @@ impl<'b> Head<'b> {
             expects_continue: found.expects_continue(version),
             names_hop_by_hop: found.names_hop_by_hop,
             tenant: found.tenant,
-            has_other_tenant_header: found.has_other_tenant_header,
             content_type: found.content_type.filter(|_| found.content_type_count == 1),
             content_encoding: found.content_encoding.filter(|_| found.content_encoding_count == 1),
             relay_token: found.relay_token.filter(|_| found.relay_tokens == 1),
@@ -254,7 +248,6 @@ struct HeadFields<'b> {
     /// Number of `X-Scope-OrgID` headers.
     tenants: usize,
     tenant: Option<&'b [u8]>,
-    has_other_tenant_header: bool,
     content_type_count: usize,
     content_type: Option<&'b [u8]>,
     content_encoding_count: usize,
@@ -317,9 +310,6 @@ impl<'b> HeadFields<'b> {
             13 if name.eq_ignore_ascii_case("x-scope-orgid") => {
                 self.tenants += 1;
                 self.tenant = Some(value);
-            }
-            9 | 13 if TENANT_HEADERS.iter().any(|tenant| name.eq_ignore_ascii_case(tenant)) => {
-                self.has_other_tenant_header = true;
             }
             _ => {}
         }

@@ -3,11 +3,10 @@
 use crate::wire::http::head::{Head, target_path};
 use crate::wire::http::rewrite::{AddedHeaders, Route, TargetMapping};
 use crate::wire::http::storage_path::{PathKind, readings};
+use crate::wire::http::tenant::TenantHeaders;
 
 /// Parts of the names of parameters that carry a credential.
 const SECRET_WORDS: [&str; 8] = ["auth", "cred", "key", "pass", "secret", "sig", "token", "user"];
-/// Parts of the names of headers that choose a tenant.
-const TENANT_WORDS: [&str; 4] = ["orgid", "tenant", "accountid", "projectid"];
 
 /// The rules of an endpoint that has credentials, and leaves the path to its senders.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +57,11 @@ pub fn is_secret_parameter(pair: &[u8]) -> bool {
 
 /// Writes a head for an endpoint, without its authorization, headers and secret parameters. If the endpoint
 /// sets a tenant, the sender must not choose another in its place.
-pub fn head_without_credentials(route: &Route, head: &Head<'_>) -> Vec<u8> {
+pub fn head_without_credentials(
+    route: &Route,
+    tenants: &TenantHeaders,
+    head: &Head<'_>,
+) -> Vec<u8> {
     let parameters =
         route.target.query.split(|it| *it == b'&').filter(|it| !is_secret_parameter(it));
     let target = TargetMapping {
@@ -70,7 +73,7 @@ pub fn head_without_credentials(route: &Route, head: &Head<'_>) -> Vec<u8> {
         .append_head(head, &mut whole);
     let chooses_tenant = |line: &[u8]| {
         let name = lowercase_before(b':', line);
-        route.added.replaces(&name) && TENANT_WORDS.iter().any(|it| name.contains(it))
+        route.added.replaces(&name) && tenants.may_contain(&name)
     };
     whole
         .split_inclusive(|it| *it == b'\n')
@@ -83,4 +86,22 @@ pub fn head_without_credentials(route: &Route, head: &Head<'_>) -> Vec<u8> {
 fn lowercase_before(separator: u8, text: &[u8]) -> String {
     String::from_utf8_lossy(text.split(|it| *it == separator).next().unwrap_or_default())
         .to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::http::head::header_room;
+
+    #[test]
+    fn a_sender_cannot_choose_the_tenant_by_a_configured_header_that_the_endpoint_sets() {
+        let added = AddedHeaders::new([("X-Team", "ours"), ("X-Tenant", "ours"), ("X-A", "ours")]);
+        let text = "GET /q HTTP/1.1\r\nHost: a\r\nX-Team: b\r\nX-Tenant: b\r\nX-A: b\r\n\r\n";
+        let mut room = header_room();
+        let head = Head::parse_whole(text.as_bytes(), &mut room).expect("a good head");
+        let tenants = TenantHeaders::with(&["x-team".to_owned()]);
+        let sent = head_without_credentials(&Route { added, ..Route::common() }, &tenants, &head);
+        let sent = String::from_utf8(sent).expect("text");
+        assert!(sent.contains("X-A: b") && !sent.contains("X-Te"), "{sent}");
+    }
 }

@@ -15,6 +15,7 @@ use crate::wire::http::head::{
     COPIES_EXPECTATION, Framing, Head, HeadError, OWN_PARAMETER_PREFIX, Persistence,
     ZSTD_EXPECTATION, header_room, is_own_parameter, target_path,
 };
+use crate::wire::http::tenant::is_known_header;
 
 /// Changes to the head of every request to one endpoint. Made once per configuration.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -193,7 +194,7 @@ pub fn is_hop_by_hop(name: &str) -> bool {
 /// are always kept, because the election was made for that tenant.
 fn is_named_by_connection(head: &Head<'_>, name: &str) -> bool {
     !name.eq_ignore_ascii_case("content-length")
-        && !name.eq_ignore_ascii_case("x-scope-orgid")
+        && !is_known_header(name)
         && head
             .headers
             .iter()
@@ -579,6 +580,8 @@ pub(super) mod tests {
         let expected = "POST / HTTP/1.1\r\nHost: storage:8428\r\nX-B: 2\r\nContent-Length: 0\r\n\
                         X-Scope-OrgID: t\r\nX-Highlander-Instance: 7\r\n\r\n";
         assert_eq!(rewritten(&route(), head), expected);
+        let head = "GET / HTTP/1.1\r\nHost: a\r\nAccountID: 1\r\nConnection: accountid\r\n\r\n";
+        assert!(rewritten(&route(), head).contains("AccountID: 1\r\n"));
     }
 
     #[test]

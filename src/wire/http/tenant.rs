@@ -16,8 +16,12 @@ use twox_hash::XxHash3_128;
 
 use crate::base::limits::NAME_BYTES_MAX;
 use crate::wire::http::credentials::{is_credential, owner_name};
-use crate::wire::http::head::{Head, TENANT_HEADERS, query_pairs, target_path};
+use crate::wire::http::head::{Head, query_pairs, target_path};
 
+/// The headers from which the known storages read the tenant, in lower case.
+const KNOWN_HEADERS: [&str; 4] = ["accountid", "projectid", "thanos-tenant", "x-scope-orgid"];
+/// A gateway's own header for the tenant usually has one of these in its name.
+const HEADER_WORDS: [&str; 4] = ["accountid", "orgid", "projectid", "tenant"];
 /// Path before the tenant in VictoriaMetrics' cluster.
 const PATH: &[u8] = b"/insert/";
 /// Parameter whose value, `name=value`, VictoriaMetrics adds to every series as a label.
@@ -43,7 +47,7 @@ impl Default for TenantHeaders {
 impl TenantHeaders {
     /// Returns the built-in tenant headers plus the configured ones in `further`.
     pub fn with(further: &[String]) -> TenantHeaders {
-        let known = TENANT_HEADERS.iter().map(|name| (*name).to_owned());
+        let known = KNOWN_HEADERS.iter().map(|name| (*name).to_owned());
         let mut names: Vec<String> =
             known.chain(further.iter().map(|name| name.to_ascii_lowercase())).collect();
         names.sort();
@@ -59,6 +63,13 @@ impl TenantHeaders {
     /// Returns whether a header names a tenant.
     pub fn contain(&self, header: &[u8]) -> bool {
         self.names.iter().any(|name| name.as_bytes().eq_ignore_ascii_case(header))
+    }
+
+    /// Returns whether a header names a tenant, or is called as if it did. Only the listed headers
+    /// divide sources into groups, but a write must not reach another tenant for lack of a flag.
+    pub fn may_contain(&self, header: &str) -> bool {
+        let header = header.to_ascii_lowercase();
+        self.contain(header.as_bytes()) || HEADER_WORDS.iter().any(|it| header.contains(it))
     }
 
     /// Returns the name of a request's tenant, empty if it has none. It holds no secret of a
@@ -83,10 +94,8 @@ impl TenantHeaders {
         of_path: Option<&[u8]>,
         extra_labels: &[Cow<'_, [u8]>],
     ) -> Cow<'h, [u8]> {
-        let has_other_tenant_headers = of_path.is_some()
-            || !extra_labels.is_empty()
-            || head.has_other_tenant_header
-            || self.names.len() > TENANT_HEADERS.len() && self.has_other_tenant_headers(head);
+        let has_other_tenant_headers =
+            of_path.is_some() || !extra_labels.is_empty() || self.has_other_tenant_headers(head);
         let alone = head.tenant.unwrap_or_default();
         if !has_other_tenant_headers && !self.looks_like_composite_name(alone) {
             return alone.into();
@@ -143,6 +152,19 @@ impl TenantHeaders {
             || value.starts_with(b"/") && memchr::memmem::find(value, PATH).is_some()
             || name.is_some_and(|name| name == EXTRA_LABEL || self.contain(name))
     }
+}
+
+/// Returns whether one of the known storages reads the tenant from this header.
+pub fn is_known_header(header: &str) -> bool {
+    KNOWN_HEADERS.iter().any(|it| it.eq_ignore_ascii_case(header))
+}
+
+/// Returns the labels that VictoriaMetrics adds to each series that is written to this target.
+pub fn labels_of_target(target: &[u8]) -> impl Iterator<Item = (String, String)> {
+    query_pairs(target).filter(|it| *it.0 == *EXTRA_LABEL).filter_map(|(_, label)| {
+        let label = String::from_utf8_lossy(&label);
+        label.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
+    })
 }
 
 /// Returns the `PREFIX/insert/TENANT` at the start of a longer path. The tenant is an account, and
