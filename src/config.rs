@@ -20,6 +20,7 @@ mod paths;
 pub mod queue;
 mod relabel;
 mod remote_write;
+pub mod replica;
 mod section;
 mod sources;
 pub mod tls;

@@ -20,9 +20,13 @@ use crate::tls::versions::TlsVersions;
 use crate::tls::{ClientTls, server_name};
 use crate::wire::http::answer::{self, AnswerFraming, ParsedAnswer, RequestMethod};
 use crate::wire::http::body::Chunks;
+use crate::wire::http::forward_proxy::ForwardProxy;
 use crate::wire::http::head::Persistence;
+use crate::wire::http::url::{Scheme, Url};
 
 const USER_AGENT: &str = concat!("highlander/", env!("CARGO_PKG_VERSION"));
+/// A proxy's refusal may come with an error page.
+const TUNNEL_ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// A connection to one server, for one request at a time.
 pub enum Connection {
@@ -66,6 +70,28 @@ impl Connection {
             }
         }
         Err(error)
+    }
+
+    /// Prepares a connection to a forward proxy, if it is one, for a request to `url`: by a tunnel
+    /// for https, else by the request's head.
+    pub fn through(
+        mut self,
+        proxy: Option<&ForwardProxy>,
+        url: &Url,
+        head: Vec<u8>,
+        deadline: Instant,
+    ) -> io::Result<(Connection, Vec<u8>)> {
+        match (proxy, url.scheme) {
+            (None, _) => Ok((self, head)),
+            (Some(proxy), Scheme::Http) => Ok((self, proxy.plain_head(&head))),
+            (Some(proxy), Scheme::Https) => {
+                let tunnel = proxy.connect_head(&url.host, url.port);
+                match self.send(&tunnel, deadline, TUNNEL_ANSWER_BYTES_MAX)?.status {
+                    200..300 => Ok((self, head)),
+                    status => Err(io::Error::other(format!("its proxy answers {status}"))),
+                }
+            }
+        }
     }
 
     /// Switches to TLS, if there is any. The handshake happens with the next request.

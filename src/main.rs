@@ -56,8 +56,8 @@ fn main() -> ExitCode {
         Some(Command::Check(ref it)) => check(&it.file, &cli),
         Some(Command::Ctl(ref it)) => ctl::ctl(it),
         Some(Command::Status(ref it)) => ctl::status(it),
-        Some(Command::Verify(ref it)) => verify::run(it),
-        Some(Command::Repair(ref it)) => verify::repair::run(it),
+        Some(Command::Verify(ref it)) => verify::io::verify(it),
+        Some(Command::Repair(ref it)) => verify::io::repair(it),
         Some(Command::Completions(ref it)) => match it.script() {
             Some(script) => print(&script),
             None => fault(&[format!("'{}' is none of bash, fish and zsh", it.shell)]),

@@ -18,9 +18,41 @@ macro_rules! comparing_command {
             #[argh(option, arg_name = "url")]
             pub replica: Vec<String>,
 
-            /// the series, as a selector of PromQL (default up)
-            #[argh(option, long = "match", arg_name = "selector", default = "\"up\".into()")]
-            pub selector: String,
+            /// the series, as a selector of PromQL for the replicas (default: up for verify, all for repair)
+            #[argh(option, long = "match", arg_name = "selector")]
+            pub selector: Option<String>,
+
+            /// configuration file of Highlander, for its replica labels and an endpoint's relabelling and tenant;
+            /// repair writes to that endpoint
+            #[argh(option, arg_name = "file")]
+            pub config: Option<String>,
+
+            /// name of that endpoint, if there are several
+            #[argh(option, arg_name = "name")]
+            pub endpoint: Option<String>,
+
+            /// query the storage with that endpoint's credentials, headers, TLS settings and proxy; the default
+            /// for sigv4, oauth2 and azuread if --storage is on the endpoint's host
+            #[argh(switch)]
+            pub endpoint_credentials: bool,
+
+            /// external labels that Highlander removes, separated by commas (default: those of --config, or
+            /// else those that the stored up lacks)
+            #[argh(option, arg_name = "names")]
+            pub replica_labels: Vec<String>,
+
+            /// name or URL of the replicas' remote_write entry that leads to this storage; repeatable
+            #[argh(option, arg_name = "name")]
+            pub replica_entry: Vec<String>,
+
+            /// label that the storage adds to all that is written, and that must not be written; repeatable
+            #[argh(option, arg_name = "name")]
+            pub storage_label: Vec<String>,
+
+            /// interval of which the storage keeps one sample (default: VictoriaMetrics'
+            /// -dedup.minScrapeInterval, if it shows that)
+            #[argh(option, arg_name = "duration")]
+            pub storage_dedup: Option<String>,
 
             /// further matchers for the storage alone, such as cluster="eu", if it has other senders' series too
             #[argh(option, arg_name = "matchers")]
@@ -83,23 +115,16 @@ comparing_command! {
 }
 
 comparing_command! {
-    /// Write the rounds that a storage lacks, from the replicas' own databases. Exits 0 if none is left, 1 if some are,
-    /// and 2 if it had to stop.
+    /// Write the rounds that a storage lacks, from the replicas' own databases. Exits 0 if none is missing then, 1 if
+    /// some are or may be, and 2 if it had to stop.
     #[argh(subcommand, name = "repair")]
     Repair {
         /// the storage's own URL for remote write; it gets the same credentials as queries
         #[argh(option, arg_name = "url")]
         pub remote: Option<String>,
 
-        /// configuration file whose endpoint is written to, with its credentials and relabelling
-        #[argh(option, arg_name = "file")]
-        pub config: Option<String>,
-
-        /// name of that endpoint, if there are several
-        #[argh(option, arg_name = "name")]
-        pub endpoint: Option<String>,
-
-        /// also write series that the storage has never had, with these external labels, such as cluster="eu", or none
+        /// also write metrics that the storage has on neither side of a hole; the value is none, or external
+        /// labels that the replicas don't show, such as cluster="eu"
         #[argh(option, arg_name = "labels")]
         pub new_series: Option<String>,
 
@@ -115,40 +140,30 @@ comparing_command! {
 
 impl Repair {
     pub fn comparison(&self) -> Verify {
-        let Repair {
-            storage,
-            replica,
-            selector,
-            storage_match,
-            ignore_label,
-            from,
-            to,
-            tenant,
-            header,
-            user,
-            password_file,
-            replica_user,
-            replica_password_file,
-            ca_file,
-            json,
-            ..
-        } = self.clone();
+        let it = self.clone();
         Verify {
-            storage,
-            replica,
-            selector,
-            storage_match,
-            ignore_label,
-            from,
-            to,
-            tenant,
-            header,
-            user,
-            password_file,
-            replica_user,
-            replica_password_file,
-            ca_file,
-            json,
+            storage: it.storage,
+            replica: it.replica,
+            selector: it.selector,
+            config: it.config,
+            endpoint: it.endpoint,
+            endpoint_credentials: it.endpoint_credentials,
+            replica_labels: it.replica_labels,
+            replica_entry: it.replica_entry,
+            storage_label: it.storage_label,
+            storage_dedup: it.storage_dedup,
+            storage_match: it.storage_match,
+            ignore_label: it.ignore_label,
+            from: it.from,
+            to: it.to,
+            tenant: it.tenant,
+            header: it.header,
+            user: it.user,
+            password_file: it.password_file,
+            replica_user: it.replica_user,
+            replica_password_file: it.replica_password_file,
+            ca_file: it.ca_file,
+            json: it.json,
         }
     }
 }

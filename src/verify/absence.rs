@@ -7,16 +7,18 @@
 //! | from a failed scrape | was running, and never had the target, or has dropped it |
 //! | from a target's first or last round | was running, and has found the target up to a round later, or dropped it that much earlier |
 
-use super::rounds::{Sample, has_time, interval_of};
+use super::rounds::Interval;
+use super::series::{Sample, neighbours, sample_at, within};
 
-/// What one replica has scraped around a series.
+/// What two replicas have scraped around a series.
 #[derive(Clone, Copy)]
-pub struct Scrapes<'s> {
-    /// The `up` of the series' target.
+pub struct Absence<'s> {
+    /// The `up` of the series' target, on the replica that lacks the sample.
     pub up: &'s [Sample],
-    /// The same of the replica that has the sample.
+    /// The `up` on the replica that has the sample.
     pub others_up: &'s [Sample],
-    pub interval: i64,
+    /// The target's interval.
+    pub interval: Interval,
 }
 
 /// Whether a replica lacks a series on purpose.
@@ -27,20 +29,21 @@ pub enum Purpose {
     No,
 }
 
-impl Scrapes<'_> {
+impl Absence<'_> {
     pub fn purpose(self, metric: &str, time: i64) -> Purpose {
-        let Scrapes { up, others_up, interval } = self;
-        let good = Vec::from_iter(up.iter().filter(|it| it.value == 1.0).map(|it| it.time));
-        let round = interval_of(up.iter().map(|it| it.time)).unwrap_or(interval);
-        if good.iter().any(|it| (it - time).abs() <= round / 2) || is_between(&good, time, round) {
+        let Absence { up, others_up, interval: Interval(round) } = self;
+        let is_good = |it: &Sample| it.value == 1.0;
+        let is_between = matches!(neighbours(up, time), [Some(before), Some(after)]
+            if is_good(before) && is_good(after) && !self.interval.is_gap(before.time, after.time));
+        if is_between || within(up, &(time - round / 2..time + round / 2 + 1)).iter().any(is_good) {
             return Purpose::Yes;
         }
-        let is_of_rule =
-            (metric.starts_with("ALERTS") || metric.contains(':')) && !has_time(others_up, time);
+        let others_scrape = sample_at(others_up, time);
+        let is_of_rule = is_rule_like(metric) && others_scrape.is_none();
         // A failed first scrape is one to fill in.
-        let has_failed_too = others_up.iter().any(|it| it.time == time && it.value == 0.0);
+        let has_failed_too = others_scrape.is_some_and(|it| it.value == 0.0);
         let is_first = up.first().is_some_and(|it| {
-            (0..=round).contains(&(it.time - time)) && (it.value == 1.0 || has_failed_too)
+            (0..=round).contains(&(it.time - time)) && (is_good(it) || has_failed_too)
         }) && others_up.first().is_some_and(|it| it.time >= time);
         let is_last = up.last().is_some_and(|it| (0..=round).contains(&(time - it.time)))
             && others_up.iter().all(|it| it.time <= time || it.value == 0.0);
@@ -56,29 +59,20 @@ impl Scrapes<'_> {
     }
 }
 
-/// Returns whether two scrapes in a row lie around a time.
-pub fn is_between(scrapes: &[i64], time: i64, interval: i64) -> bool {
-    let next = scrapes.partition_point(|it| *it < time);
-    next.checked_sub(1)
-        .zip(scrapes.get(next))
-        .is_some_and(|(before, after)| after - scrapes[before] <= interval * 3 / 2)
+/// Returns whether a metric is called as the results of rules are.
+pub fn is_rule_like(metric: &str) -> bool {
+    metric.starts_with("ALERTS") || metric.contains(':')
 }
 
 #[cfg(test)]
 mod tests {
     use super::Purpose::*;
     use super::*;
+    use crate::verify::series::samples;
 
     /// The other replica's sample is of second 0, and `x` marks a failed scrape.
     #[test]
     fn a_failed_or_skipped_scrape_is_a_hole_and_the_ends_of_a_pod_are_none() {
-        let samples = |text: &str| {
-            Vec::from_iter(text.split(' ').map(|it| Sample {
-                time: 1000 * it.trim_end_matches('x').parse::<i64>().expect("seconds"),
-                value: f64::from(!it.ends_with('x')),
-                is_histogram: false,
-            }))
-        };
         for (metric, own, other, expected) in [
             ("work", "-39 -9 21", "-30 0 30", Yes),
             ("work", "-39 -9 21x", "-30 0", Yes),
@@ -94,9 +88,12 @@ mod tests {
             ("pod:work:rate", "-91 -61", "-56 -26", IfRunning),
             ("scraped:work", "-39 -9x 21", "-30 0 30", No),
         ] {
-            let scrapes =
-                Scrapes { up: &samples(own), others_up: &samples(other), interval: 30_000 };
-            assert_eq!(scrapes.purpose(metric, 0), expected, "{metric}: {own} | {other}");
+            let absence = Absence {
+                up: &samples(own),
+                others_up: &samples(other),
+                interval: Interval(30_000),
+            };
+            assert_eq!(absence.purpose(metric, 0), expected, "{metric}: {own} | {other}");
         }
     }
 }

@@ -1,103 +1,76 @@
-//! Pairs the replicas' native histograms with the classic series that a storage has in their place.
+//! The classic series that a storage has in place of a native histogram.
 //!
-//! An endpoint that takes only remote write 1.0 gets a histogram `h` with custom buckets as
-//! `h_bucket`, `h_sum` and `h_count`. So a series that the storage lacks is compared with its `_sum`,
-//! and a stored series that no replica has is compared with the same part of their histogram.
+//! VictoriaMetrics stores a histogram `h` as `h_sum`, `h_count`, and `h_bucket` with a label
+//! `vmrange`. An endpoint that takes only remote write 1.0 gets one with custom buckets likewise,
+//! with `le`. The `_sum` then stands for the histogram's rounds, and each other series is compared
+//! with the same part of the replicas' histograms.
 
-use std::collections::BTreeSet;
-use std::ops::Range;
+use super::series::{Histogram, Labels, NAME};
 
-use serde_json::Value;
+pub const SUM_SUFFIX: &str = "_sum";
+pub const SUFFIXES: [&str; 3] = ["_bucket", "_count", SUM_SUFFIX];
+/// `vmrange` has four digits of each bound. Two buckets differ by 0.27 % or more.
+const BOUND_TOLERANCE: f64 = 1e-3;
 
-use super::api::{Labels, QueryError, number, series_within};
-use super::{Comparison, NAME, SideBySide, matcher, side_by_side};
-use crate::admin::state::list;
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Part {
+    Sum,
+    Count,
+    /// All buckets up to this bound.
+    UpTo(f64),
+    /// The bucket with about this upper bound.
+    Range(f64),
+}
 
-impl Comparison<'_> {
-    /// Adds the other side's samples to the series of one metric that only one side has.
-    pub(super) fn add_converted(
-        &self,
-        all: &mut SideBySide,
-        span: &Range<i64>,
-    ) -> Result<(), QueryError> {
-        let Some(name) = all.keys().next().and_then(|it| it.get(NAME)).cloned() else {
-            return Ok(());
+/// Returns the name of the histogram of which a stored series may be a part.
+pub fn histogram_of(stored: &Labels) -> Option<(Labels, Part)> {
+    let (metric, suffix) = stored.metric().rsplit_once('_')?;
+    let (part, label) = match (suffix, stored.value("vmrange").split_once("...")) {
+        ("sum", _) => (Part::Sum, ""),
+        ("count", _) => (Part::Count, ""),
+        ("bucket", Some((_, upper))) => (Part::Range(upper.parse().ok()?), "vmrange"),
+        ("bucket", None) => (Part::UpTo(stored.value("le").parse().ok()?), "le"),
+        _ => return None,
+    };
+    Some((stored.clone().with(NAME, metric).with(label, ""), part))
+}
+
+impl Part {
+    /// Returns `None` for the sum, which is the value of the histogram's sample.
+    pub fn of(self, histogram: &Histogram) -> Option<f64> {
+        let sum = |is_in: &dyn Fn(f64) -> bool| {
+            histogram.buckets.iter().filter(|it| is_in(it.0)).map(|it| it.1).sum()
         };
-        let (ignored, renamed) = (&self.options.ignore_label, |mut labels: Labels| {
-            labels.insert(NAME.to_owned(), name.clone());
-            labels
-        });
-        let unstored =
-            Vec::from_iter(all.iter().filter(|(_, it)| it.0.is_empty()).map(|it| it.0.clone()));
-        if !unstored.is_empty() {
-            let selector =
-                self.for_storage(&selector_of(&format!("{name}_sum"), &unstored, |_| true));
-            let sums = self.storage.samples(&selector, span)?.into_iter();
-            let sums = sums.map(|(labels, samples)| (renamed(labels), samples)).collect();
-            let wanted = unstored.into_iter().map(|it| (it, Vec::new())).collect();
-            for (labels, (sum, _)) in side_by_side(sums, vec![wanted], ignored, &self.naming) {
-                all.get_mut(&labels)
-                    .filter(|it| it.0.is_empty())
-                    .into_iter()
-                    .for_each(|it| it.0.clone_from(&sum));
+        match self {
+            Part::Sum => None,
+            Part::Count | Part::UpTo(f64::INFINITY) => Some(histogram.count),
+            Part::UpTo(bound) => Some(sum(&|upper| upper <= bound)),
+            Part::Range(bound) => {
+                Some(sum(&|upper| upper == bound || (upper / bound - 1.0).abs() <= BOUND_TOLERANCE))
             }
         }
-        let Some((base, part @ ("bucket" | "sum" | "count"))) = name.rsplit_once('_') else {
-            return Ok(());
-        };
-        let foreign = Vec::from_iter(
-            all.iter().filter(|(_, it)| it.1.iter().all(Vec::is_empty)).map(|it| it.0.clone()),
-        );
-        if foreign.is_empty() {
-            return Ok(());
-        }
-        // Any other label may be an external one, which the replicas' own series lack.
-        let selector = selector_of(base, &foreign, |label| matches!(label, "job" | "instance"));
-        let bounds =
-            BTreeSet::from_iter(foreign.iter().map(|it| it.get("le").filter(|_| part == "bucket")));
-        let mut replicas = Vec::new();
-        for replica in &self.replicas {
-            let (data, mut classic) = (replica.raw(&selector, span)?, Vec::new());
-            for bound in &bounds {
-                for (mut labels, samples) in
-                    series_within(&data, span, |it| part_of(it, part, *bound))
-                {
-                    labels.extend(bound.map(|it| ("le".to_owned(), it.clone())));
-                    classic.extend((!samples.is_empty()).then(|| (renamed(labels), samples)));
-                }
-            }
-            replicas.push(classic);
-        }
-        let stored =
-            foreign.iter().filter_map(|it| Some((it.clone(), all.remove(it)?.0))).collect();
-        all.extend(
-            side_by_side(stored, replicas, ignored, &self.naming)
-                .into_iter()
-                .filter(|(_, it)| !it.0.is_empty()),
-        );
-        Ok(())
     }
 }
 
-/// Returns a selector for a metric, with the wanted labels that all of `series` have in common.
-fn selector_of(metric: &str, series: &[Labels], is_wanted: impl Fn(&str) -> bool) -> String {
-    let is_common = |(name, value): &(&String, &String)| {
-        *name != NAME && is_wanted(name) && series.iter().all(|it| it.get(*name) == Some(value))
-    };
-    let common = series[0].iter().filter(is_common).map(|(name, value)| matcher(name, value));
-    format!("{{{}}}", Vec::from_iter([matcher(NAME, metric)].into_iter().chain(common)).join(","))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verify::series::labels;
 
-/// Returns a native histogram's `sum`, its `count`, or the count of its buckets up to a bound.
-fn part_of(histogram: &Value, part: &str, bound: Option<&String>) -> Option<f64> {
-    match bound.map(|it| it.parse::<f64>()) {
-        None => number(&histogram[part]),
-        Some(Ok(f64::INFINITY)) => number(&histogram["count"]),
-        Some(bound) => {
-            let (bound, buckets) = (bound.ok()?, list(&histogram["buckets"]).iter());
-            // A bucket is its kind of bounds, the lower, the upper, and its count.
-            let below = buckets.filter(|it| number(&it[2]).is_some_and(|upper| upper <= bound));
-            histogram.is_object().then(|| below.filter_map(|it| number(&it[3])).sum())
+    #[test]
+    fn each_classic_series_has_its_part_of_the_histogram() {
+        let buckets = vec![(-1.0, 1.0), (1.090_507, 2.0), (2.0, 3.0)];
+        let histogram = Histogram { time: 0, count: 7.0, buckets };
+        for (stored, expected) in [
+            ("__name__=h_count", 7.0),
+            ("__name__=h_bucket le=1.5", 3.0),
+            ("__name__=h_bucket le=+Inf", 7.0),
+            ("__name__=h_bucket vmrange=1.000e+00...1.091e+00", 2.0),
+            ("__name__=h_bucket vmrange=-2.000e+00...-1.000e+00", 1.0),
+        ] {
+            let (name, part) = histogram_of(&labels(stored)).expect(stored);
+            assert_eq!((name, part.of(&histogram)), (labels("__name__=h"), Some(expected)));
         }
+        assert_eq!(histogram_of(&labels("__name__=h_bucket")), None);
     }
 }

@@ -1,58 +1,204 @@
-//! Relates the labels of a replica's series to those in the storage.
+//! Computes the name under which the storage has a replica's series.
+//!
+//! The labels take the way that a sample takes: the series' own, the external ones that it lacks,
+//! the sender's `write_relabel_configs`, the removal of replica labels, and the endpoint's rules.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Cow;
 
-use super::api::Labels;
-use crate::relabel::rule::{Relabeller, Rule};
+use super::job::{Entry, Job, Replica};
+use super::series::Labels;
+use crate::relabel::rule::{Action, Relabeller, Rule};
 
-/// The changes to a replica's labels that are known. The storage may have further labels.
-#[derive(Debug, Default)]
+/// The steps from one replica's labels to the stored ones.
+#[derive(Clone, Debug, Default)]
 pub struct Naming {
+    pub ignored: Vec<String>,
     pub external: Labels,
-    pub rules: Vec<Rule>,
+    /// The entries that may lead to the storage; at least one.
+    pub entries: Vec<Entry>,
+    /// The user has named the entries, so each of them does lead there.
+    pub has_chosen_entries: bool,
+    pub replica_labels: Vec<String>,
+    /// The replica's answers have its external labels already, as a sidecar's do.
+    pub is_without_config: bool,
+    pub endpoint_rules: Vec<Rule>,
+    /// Labels that something else adds on the way, and that `--storage-match` has named.
+    pub supplied: Labels,
 }
 
-/// Finds the replicas' series for a stored one.
-pub struct Originals {
-    by_stored: BTreeMap<Labels, Labels>,
-    /// The sets of label names among the keys, the largest first.
-    names: Vec<Vec<String>>,
+/// A [`Naming`] at work. It remembers recent matches of the rules.
+pub struct Namer<'n> {
+    naming: &'n Naming,
+    entries: Vec<Relabeller<'n>>,
+    endpoint: Relabeller<'n>,
 }
 
 impl Naming {
-    /// Returns `None` if the rules drop the series.
-    pub fn stored(&self, own: &Labels) -> Option<Labels> {
-        let labels = self.external.iter().filter(|it| !own.contains_key(it.0)).chain(own);
-        if self.rules.is_empty() {
-            return Some(labels.map(|it| (it.0.clone(), it.1.clone())).collect());
+    pub fn of(replica: &Replica, job: &Job) -> Result<Naming, String> {
+        let config = replica.config.clone().unwrap_or_default();
+        let (mut external, mut entries) = (config.external_labels, config.entries);
+        job.new_series.iter().for_each(|it| external.supplement(it));
+        let has_chosen_entries = !job.entries.is_empty() && !entries.is_empty();
+        if has_chosen_entries {
+            let names = Vec::from_iter(entries.iter().map(|it| it.name.clone())).join(", ");
+            entries.retain(|it| job.entries.contains(&it.name));
+            if entries.is_empty() {
+                return Err(format!("--replica-entry: {} has only these: {names}", replica.name));
+            }
         }
-        let mut labels =
-            Vec::from_iter(labels.map(|it| (it.0.as_bytes().into(), it.1.as_bytes().into())));
-        let text = |it: &[u8]| String::from_utf8_lossy(it).into_owned();
-        Relabeller::new(&self.rules)
-            .apply(&mut labels)
-            .then(|| labels.iter().map(|it| (text(&it.0), text(&it.1))).collect())
+        if entries.is_empty() {
+            entries.push(Entry::default());
+        }
+        Ok(Naming {
+            ignored: job.ignored_labels.clone(),
+            external,
+            entries,
+            has_chosen_entries,
+            replica_labels: job.replica_labels.clone(),
+            is_without_config: replica.config.is_none(),
+            endpoint_rules: job.endpoint_rules.clone(),
+            supplied: Labels::default(),
+        })
     }
 
-    /// A series that the rules seem to drop keeps its labels: an external label that is not known may have saved it.
-    pub fn originals<'l>(&self, own: impl Iterator<Item = &'l Labels>) -> Originals {
-        let by_stored = BTreeMap::from_iter(
-            own.map(|it| (self.stored(it).unwrap_or_else(|| it.clone()), it.clone())),
-        );
-        let mut names = Vec::from_iter(BTreeSet::from_iter(
-            by_stored.keys().map(|it| Vec::from_iter(it.keys().cloned())),
-        ));
-        names.sort_by_key(|it| Reverse(it.len()));
-        Originals { by_stored, names }
+    pub fn namer(&self) -> Namer<'_> {
+        let entries = self.entries.iter().map(|it| Relabeller::new(&it.rules)).collect();
+        Namer { naming: self, entries, endpoint: Relabeller::new(&self.endpoint_rules) }
+    }
+
+    pub fn without_ignored(&self, own: &Labels) -> Labels {
+        own.filtered(|name, _| !self.ignored.iter().any(|it| it == name))
+    }
+
+    /// Returns whether each series is stored with the value of this label that it has on the
+    /// replica. Only such a label can split a query, as both sides must get the same series.
+    /// `labels` are the names of all labels of those series.
+    pub fn keeps(&self, label: &str, labels: &[String]) -> bool {
+        let is_named = |names: &[String]| names.iter().any(|it| it == label);
+        let mut sources = labels.to_vec();
+        sources.extend(self.external.iter().map(|it| it.0.to_owned()));
+        sources.extend(self.rules().map(|it| it.target_label.clone()));
+        !(is_named(&self.ignored)
+            || is_named(&self.replica_labels)
+            || self.external.has(label)
+            || self.supplied.has(label)
+            || self.rules().any(|rule| may_change(rule, label, &sources)))
+    }
+
+    pub fn rules(&self) -> impl Iterator<Item = &Rule> {
+        self.entries.iter().flat_map(|it| &it.rules).chain(&self.endpoint_rules)
     }
 }
 
-impl Originals {
-    pub fn of(&self, stored: &Labels) -> Option<&Labels> {
-        let reduced = |names: &Vec<String>| -> Option<Labels> {
-            names.iter().map(|name| Some((name.clone(), stored.get(name)?.clone()))).collect()
-        };
-        self.names.iter().filter_map(reduced).find_map(|it| self.by_stored.get(&it))
+impl Namer<'_> {
+    /// Returns the stored name of a series that is sent by one entry, or `None` if a rule drops it.
+    pub fn name(&mut self, entry: usize, own: &Labels) -> Option<Labels> {
+        let naming = self.naming;
+        let mut labels = naming.without_ignored(own);
+        labels.supplement(&naming.external);
+        if !naming.entries[entry].rules.is_empty() {
+            labels = relabelled(&mut self.entries[entry], &labels)?;
+        }
+        for name in &naming.replica_labels {
+            // An exporter's own `replica="db1"` names no sender, and Highlander keeps it.
+            let is_own = own.has(name) && own.value(name) != naming.external.value(name);
+            if naming.is_without_config || !is_own {
+                labels.set(name, "");
+            }
+        }
+        if !naming.endpoint_rules.is_empty() {
+            labels = relabelled(&mut self.endpoint, &labels)?;
+        }
+        labels.supplement(&naming.supplied);
+        Some(labels)
+    }
+}
+
+fn relabelled(relabeller: &mut Relabeller<'_>, labels: &Labels) -> Option<Labels> {
+    let mut labels =
+        Vec::from_iter(labels.iter().map(|it| (it.0.as_bytes().into(), it.1.as_bytes().into())));
+    let text = |it: &Cow<'_, [u8]>| String::from_utf8_lossy(it).into_owned();
+    relabeller
+        .apply(&mut labels)
+        .then(|| labels.iter().map(|it| (text(&it.0), text(&it.1))).collect())
+}
+
+fn may_change(rule: &Rule, label: &str, sources: &[String]) -> bool {
+    let is_match = |name: &str| rule.regex.is_match(name.as_bytes());
+    match rule.action {
+        Action::Keep | Action::Drop | Action::KeepEqual | Action::DropEqual => false,
+        Action::Replace | Action::HashMod | Action::Lowercase | Action::Uppercase => {
+            match rule.target_label.split_once('$') {
+                Some((start, _)) => label.starts_with(start),
+                None => rule.target_label == label,
+            }
+        }
+        Action::LabelDrop => is_match(label),
+        Action::LabelKeep => !is_match(label),
+        Action::LabelMap => sources
+            .iter()
+            .filter(|it| *it != label && is_match(it))
+            .any(|it| rule.regex.replace_all(it.as_bytes(), &rule.replacement) == label.as_bytes()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::relabel::pattern::Pattern;
+    use crate::verify::series::labels;
+
+    fn rule(action: Action, source: &str, regex: &str, [target, replacement]: [&str; 2]) -> Rule {
+        Rule {
+            action,
+            source_labels: vec![source.into()],
+            separator: ";".into(),
+            regex: Pattern::new(regex).expect("it is good"),
+            modulus: 0,
+            target_label: target.into(),
+            replacement: replacement.into(),
+        }
+    }
+
+    fn naming(rules: Vec<Rule>, endpoint_rules: Vec<Rule>) -> Naming {
+        Naming {
+            external: labels("cluster=east replica=a"),
+            entries: vec![Entry { rules, ..Entry::default() }],
+            replica_labels: vec!["replica".into()],
+            endpoint_rules,
+            ..Naming::default()
+        }
+    }
+
+    #[test]
+    fn a_series_own_labels_win_over_the_external_ones_and_only_the_senders_replica_label_goes() {
+        let naming = naming(Vec::new(), Vec::new());
+        let name = |own| naming.namer().name(0, &labels(own));
+        assert_eq!(name("job=j"), Some(labels("cluster=east job=j")));
+        assert_eq!(name("cluster=db replica=db1"), Some(labels("cluster=db replica=db1")));
+        assert_eq!(name("replica=a"), Some(labels("cluster=east")));
+    }
+
+    #[test]
+    fn the_senders_rules_see_the_replica_label_and_the_endpoints_do_not() {
+        let copy = |target| vec![rule(Action::Replace, "replica", "(.*)", [target, "is$1"])];
+        let name = naming(copy("first"), copy("second")).namer().name(0, &Labels::default());
+        assert_eq!(name, Some(labels("cluster=east first=isa second=is")));
+        let drop = vec![rule(Action::Drop, "cluster", "east", ["", ""])];
+        assert_eq!(naming(Vec::new(), drop).namer().name(0, &labels("job=j")), None);
+    }
+
+    #[test]
+    fn a_label_that_a_rule_may_change_is_not_kept() {
+        let rules = vec![
+            rule(Action::LabelDrop, "", "id", ["", ""]),
+            rule(Action::LabelMap, "", "k8s_(.+)", ["", "$1"]),
+            rule(Action::Replace, "a", "(.*)", ["team_$1", "x"]),
+            rule(Action::Drop, "job", "x", ["", ""]),
+        ];
+        let all = ["cluster", "id", "job", "k8s_pod", "pod", "team_a"].map(String::from);
+        let naming = naming(rules, Vec::new());
+        let kept = Vec::from_iter(all.iter().filter(|it| naming.keeps(it, &all)));
+        assert_eq!(kept, ["job", "k8s_pod"]);
     }
 }

@@ -1,103 +1,108 @@
-//! The result of `highlander verify`, as text and as JSON.
+//! The counts of a run, with examples.
 
-use chrono::{DateTime, SecondsFormat};
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
-use super::api::Labels;
-use super::rounds::Finding;
-use crate::base::text::{counted, grouped, plain};
+use super::series::Labels;
 
 /// Examples of each finding. Each is of another series.
 const EXAMPLES_MAX: usize = 5;
 
-/// The findings that are errors, with their JSON keys and their descriptions.
-const FAULTS: [(Finding, &str, &str); 3] = [
-    (Finding::Missing, "missing", "rounds missing"),
-    (Finding::Doubled, "doubled", "rounds doubled"),
-    (Finding::Foreign, "foreign", "samples of no replica"),
-];
-
-/// The result of `highlander verify`: counts of samples and of findings, with examples.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Tally {
     pub stored_samples: u64,
     pub replica_samples: u64,
-    /// The number of findings of each kind, indexed by `Finding`.
-    counts: [u64; 5],
-    examples: [Vec<(Labels, i64)>; 5],
+    /// Rounds that the storage lacks, except on purpose.
+    pub missing: Count,
+    pub doubled: Count,
+    pub foreign: Count,
+    /// Samples that are written, or that a repair would write.
+    pub written: u64,
+    /// Written samples that the storage does not show.
+    pub not_shown: Count,
+    /// The samples of empty rounds that are not written.
+    pub left_out: BTreeMap<Reason, Count>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Count {
+    pub count: u64,
+    pub examples: Vec<(Labels, i64)>,
+}
+
+/// The reason why a replica's sample is not written into an empty round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    MayStillCome,
+    /// The series is stored on neither side of the hole, and nothing speaks against it.
+    NewSeries,
+    /// The storage lacks the series where it has the target's scrapes.
+    Unstored,
+    OtherName,
+    OtherSender,
+    SharedName,
+    EntriesDiffer,
+    FailedScrape,
+    OtherCounter,
+
+    InexactHistogram,
+    Dropped,
+    /// The scrape or evaluation that counts for the round lacks the series.
+    Absent,
+    PerReplicaCounter,
+    Deduplicated,
+}
+
+impl Reason {
+    pub fn is_on_purpose(self) -> bool {
+        matches!(
+            self,
+            Reason::Dropped | Reason::Absent | Reason::PerReplicaCounter | Reason::Deduplicated
+        )
+    }
 }
 
 impl Tally {
-    pub fn add(&mut self, finding: Finding, series: &Labels, time: i64) {
-        self.counts[finding as usize] += 1;
-        let examples = &mut self.examples[finding as usize];
-        if examples.len() < EXAMPLES_MAX && examples.iter().all(|(known, _)| known != series) {
-            examples.push((series.clone(), time));
+    pub fn add(&mut self, other: &Tally) {
+        self.stored_samples += other.stored_samples;
+        self.replica_samples += other.replica_samples;
+        self.written += other.written;
+        self.missing.add_all(&other.missing);
+        self.doubled.add_all(&other.doubled);
+        self.foreign.add_all(&other.foreign);
+        self.not_shown.add_all(&other.not_shown);
+        for (reason, count) in &other.left_out {
+            self.left_out.entry(*reason).or_default().add_all(count);
         }
     }
 
-    /// Returns the number of findings that are errors: missing, doubled and foreign samples.
-    pub fn faults(&self) -> u64 {
-        FAULTS.iter().map(|(finding, ..)| self.counts[*finding as usize]).sum()
+    pub fn leave_out(&mut self, reason: Reason, series: &Labels, time: i64) {
+        self.left_out.entry(reason).or_default().add(1, series, time);
     }
 
-    pub fn text(&self, from: i64, to: i64) -> String {
-        let first = if self.faults() == 0 {
-            "The storage has each round once."
-        } else {
-            "The storage differs from the replicas."
-        };
-        let (stored, scraped) =
-            (counted(self.stored_samples, "stored sample"), grouped(self.replica_samples));
-        let mut out = format!(
-            "{first}\nCompared {stored} with {scraped} of the replicas, from {} to {}.\n\n",
-            date(from),
-            date(to)
-        );
-        for (finding, _, words) in FAULTS {
-            out += &format!("{words:<24}{:>12}\n", grouped(self.counts[finding as usize]));
-            for (series, time) in &self.examples[finding as usize] {
-                let labels =
-                    Vec::from_iter(series.iter().map(|(name, value)| format!("{name}={value:?}")));
-                out += &format!("  {} {{{}}}\n", date(*time), plain(&labels.join(", ")));
-            }
-        }
-        for (finding, why) in [
-            (
-                Finding::AbsentOnPurpose,
-                "one replica had a series that another's good scrapes lacked",
-            ),
-            (
-                Finding::PerReplica,
-                "a counter that each replica counts for itself was not filled in",
-            ),
-        ] {
-            if let count @ 1.. = self.counts[finding as usize] {
-                out += &format!("\nNo fault: in {} {why}.\n", counted(count, "round"));
-            }
-        }
-        out
+    pub fn left_out(&self, reason: Reason) -> u64 {
+        self.left_out.get(&reason).map_or(0, |it| it.count)
     }
 
-    pub fn json(&self, from: i64, to: i64) -> Value {
-        let mut json = json!({
-            "from": from, "to": to, "ok": self.faults() == 0,
-            "stored_samples": self.stored_samples, "replica_samples": self.replica_samples,
-            "absent_on_purpose": self.counts[Finding::AbsentOnPurpose as usize],
-            "per_replica_counters": self.counts[Finding::PerReplica as usize],
-        });
-        for (finding, key, _) in FAULTS {
-            let examples = self.examples[finding as usize].iter();
-            let examples: Value =
-                examples.map(|(series, time)| json!({ "series": series, "time": time })).collect();
-            json[key] = json!({ "count": self.counts[finding as usize], "examples": examples });
-        }
-        json
+    /// Returns the number of rounds that stay empty after a repair, except on purpose.
+    pub fn unrepaired(&self) -> u64 {
+        let faults = self.left_out.iter().filter(|it| !it.0.is_on_purpose());
+        faults.map(|it| it.1.count).sum::<u64>() + self.not_shown.count
+    }
+
+    pub fn findings(&self) -> u64 {
+        self.missing.count + self.doubled.count + self.foreign.count
     }
 }
 
-pub fn date(millis: i64) -> String {
-    DateTime::from_timestamp_millis(millis)
-        .unwrap_or_default()
-        .to_rfc3339_opts(SecondsFormat::Secs, true)
+impl Count {
+    pub fn add_all(&mut self, other: &Count) {
+        self.count += other.count;
+        other.examples.iter().for_each(|it| self.add(0, &it.0, it.1));
+    }
+    pub fn add(&mut self, count: u64, series: &Labels, time: i64) {
+        self.count += count;
+        if self.examples.len() < EXAMPLES_MAX && self.examples.iter().all(|it| it.0 != *series) {
+            self.examples.push((series.clone(), time));
+        }
+    }
 }

@@ -80,8 +80,8 @@ fn reach(path: &str, has_io: bool) -> Option<Reach> {
     let is_io = below.starts_with("io/") || below == "io.rs";
     Some(match place(name)? {
         _ if SHARED.contains(&path) => Reach::Shared,
-        it if Some(it) >= place(ROOF) => Reach::Roof,
         _ if PURE.contains(&name) || (has_io && !is_io) => Reach::Pure,
+        it if Some(it) >= place(ROOF) => Reach::Roof,
         _ => Reach::Io,
     })
 }

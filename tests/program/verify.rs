@@ -1,12 +1,14 @@
 //! `highlander verify` before stand-ins: its logins, its bounds and its errors. `real/verify.rs` has real servers.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::process::Command;
 
+use highlander::verify::selector::Selector;
+use highlander::verify::series::Labels;
 use highlander::wire::http::form;
 use serde_json::{Value, json};
 
-use crate::support::{Endpoint, Folder, Got};
+use crate::support::{Endpoint, Folder, Got, temp_file};
 
 const BEGIN: i64 = 1_700_000_000;
 
@@ -16,57 +18,104 @@ fn field(got: &Got, name: &str) -> String {
     String::from_utf8(value.unwrap_or_default()).expect("a text")
 }
 
-type Labels = BTreeMap<&'static str, &'static str>;
-
 fn up_with(labels: &[(&'static str, &'static str)]) -> Labels {
     [("__name__", "up"), ("job", "j")].iter().chain(labels).copied().collect()
 }
 
-/// Has `up` of two instances.
-fn server(hole: i64) -> Endpoint {
-    server_of(["a", "b"].map(|it| up_with(&[("instance", it)])).into(), hole)
+/// A query API with a sample of each series every 15 s.
+#[derive(Default)]
+struct Server {
+    /// Each with the value of its samples.
+    series: Vec<(Labels, Value)>,
+    /// The second that has no samples.
+    hole: i64,
+    /// It refuses a query for more series, or for more seconds.
+    limits: Option<(usize, i64)>,
+    warnings: Vec<&'static str>,
+    config: Option<&'static str>,
 }
 
-/// Has a sample of each series every 15 s, except at `hole`. Refuses a query for more than ten
-/// minutes, or for more than one series.
-fn server_of(series: Vec<Labels>, hole: i64) -> Endpoint {
-    Endpoint::start(move |got| {
-        let query = field(got, "query") + &field(got, "match[]");
-        let matchers = query.split(['{', '}']).nth(1).unwrap_or_default().replace('"', "");
-        let is_selected = |labels: &&Labels| {
-            let mut matchers = matchers.split(',').filter_map(|it| it.split_once('='));
-            matchers.all(|(name, value)| labels.get(name).unwrap_or(&"") == &value)
-        };
-        let selected = Vec::from_iter(series.iter().filter(is_selected));
-        let span = query.split(['[', 's']).filter_map(|it| it.parse::<i64>().ok()).next_back();
-        let success = |data: Value| (200, json!({ "status": "success", "data": data }));
-        let path = got.head.split([' ', '?']).nth(1).unwrap_or_default();
-        let (status, body) = match (&Vec::from_iter(path.split('/').skip(4))[..], span) {
-            (["series"], _) => success(json!(selected)),
-            _ if query.starts_with("topk") => success(json!({})),
-            (["labels"], _) => success(selected.iter().flat_map(|it| it.keys()).copied().collect()),
-            (["label", name, "values"], _) => {
-                success(selected.iter().filter_map(|it| it.get(*name)).copied().collect())
-            }
-            (_, Some(span @ ..=600)) if selected.len() <= 1 => {
-                let end = field(got, "time").parse::<f64>().unwrap_or_default() as i64;
-                let times = (end - span..=end).filter(|it| it % 15 == 0 && *it != hole);
-                let values: Value = times.map(|time| json!([time, "1"])).collect();
-                let result = selected.iter().map(|it| json!({ "metric": it, "values": values }));
-                success(json!({ "result": result.collect::<Value>() }))
-            }
-            _ if selected.len() > 1 => (413, json!("response larger than the max message size")),
-            _ => (422, json!({ "error": "too many samples" })),
-        };
-        format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.to_string().len())
+impl Server {
+    fn of(series: impl IntoIterator<Item = Labels>) -> Server {
+        Server {
+            series: series.into_iter().map(|it| (it, json!("1"))).collect(),
+            ..Server::default()
+        }
+    }
+
+    fn start(self) -> Endpoint {
+        Endpoint::start(move |got| {
+            let (status, body) = match self.data(got) {
+                Ok(data) => {
+                    (200, json!({ "status": "success", "data": data, "warnings": self.warnings }))
+                }
+                Err((status, error)) => (status, json!({ "error": error })),
+            };
+            format!(
+                "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}",
+                body.to_string().len()
+            )
             .into_bytes()
-    })
+        })
+    }
+
+    fn data(&self, got: &Got) -> Result<Value, (u16, &str)> {
+        let query = field(got, "query") + &field(got, "match[]");
+        let end = query.rfind('}').map_or(0, |it| it + 1);
+        let selector = Selector::parse(&query[query.find('{').unwrap_or(0)..end]).expect(&query);
+        let selected = Vec::from_iter(self.series.iter().filter(|it| selector.matches(&it.0)));
+        let labels = || selected.iter().flat_map(|it| it.0.iter());
+        let path = got.head.split([' ', '?']).nth(1).unwrap_or_default();
+        Ok(match Vec::from_iter(path.split('/').skip(4))[..] {
+            ["status", "config"] => json!({ "yaml": self.config.ok_or((404, "not found"))? }),
+            ["labels"] => json!(BTreeSet::from_iter(labels().map(|it| it.0))),
+            ["label", name, "values"] => {
+                json!(BTreeSet::from_iter(labels().filter(|it| it.0 == name).map(|it| it.1)))
+            }
+            ["query_range"] => {
+                json!({ "result": [{ "values": [[0, selected.len().to_string()]] }] })
+            }
+            ["query"] => {
+                let span: i64 = query[end..].trim_matches(['[', 's', ']']).parse().expect(&query);
+                match self.limits {
+                    Some((series, _)) if selected.len() > series => {
+                        return Err((413, "larger than the max message size"));
+                    }
+                    Some((_, seconds)) if span > seconds => return Err((422, "too many samples")),
+                    _ => {}
+                }
+                let end = field(got, "time").parse::<f64>().expect("a time") as i64;
+                let series = |(labels, point): &&(Labels, Value)| {
+                    let times = (end - span..=end).filter(|it| it % 15 == 0 && *it != self.hole);
+                    let points = Value::from_iter(times.map(|time| json!([time, point])));
+                    json!({ "metric": labels, if point.is_object() { "histograms" } else { "values" }: points })
+                };
+                json!({ "result": Value::from_iter(selected.iter().map(series)) })
+            }
+            _ => return Err((404, "not found")),
+        })
+    }
+}
+
+/// Has `up` of two instances, and refuses a query for more than one series or ten minutes.
+fn server(hole: i64) -> Endpoint {
+    let series = ["a", "b"].map(|it| up_with(&[("instance", it)]));
+    Server { hole, limits: Some((1, 600)), ..Server::of(series) }.start()
 }
 
 fn verify(storage: &Endpoint, replica: &Endpoint, more: &[&str]) -> (Option<i32>, String, String) {
+    verify_span(storage, replica, 3600, more)
+}
+
+fn verify_span(
+    storage: &Endpoint,
+    replica: &Endpoint,
+    seconds: i64,
+    more: &[&str],
+) -> (Option<i32>, String, String) {
     let [storage, replica] =
         [storage, replica].map(|it| format!("http://{}/prometheus/", it.address));
-    let [from, to] = [BEGIN, BEGIN + 3600].map(|it| it.to_string());
+    let [from, to] = [BEGIN, BEGIN + seconds].map(|it| it.to_string());
     let mut command = Command::new(env!("CARGO_BIN_EXE_highlander"));
     command.args([
         "verify",
@@ -107,24 +156,23 @@ fn it_asks_for_less_at_a_servers_limit_and_only_the_storage_gets_tenant_and_pass
     );
     assert_eq!((&result["stored_samples"], &result["replica_samples"]), (&json!(478), &json!(480)));
     assert_eq!(result["missing"]["examples"][0]["time"], (BEGIN + 1495) * 1000);
-    assert!(progress.contains("3 of 3 parts"), "{progress}");
+    assert!(progress.contains("6 of 6 parts"), "{progress}");
     let has = |got: &Got| {
         ["x-scope-orgid: team", "basic bwu6z2vozwlt"].map(|it| got.head.to_lowercase().contains(it))
     };
-    assert!(
-        storage
-            .got()
-            .iter()
-            .all(|it| has(it) == [true; 2] && it.head.starts_with("GET /prometheus/api/v1/"))
-    );
+    assert!(storage.got().iter().all(|it| has(it) == [true; 2] && it.head.starts_with("GET /")));
     assert!(replica.got().iter().all(|it| has(it) == [false; 2]));
     let (code, out, _) = verify(&replica, &replica, &[]);
-    assert!(code == Some(0) && out.starts_with("The storage has each round once."), "{out}");
+    assert!(
+        code == Some(0) && out.starts_with("The storage has each round once. Only up was compared"),
+        "{out}"
+    );
 }
 
-/// Returns the exit code, and the number of stored samples or else the error.
-fn verify_series(stored: Vec<Labels>, scraped: Vec<Labels>, more: &[&str]) -> (Option<i32>, Value) {
-    let (storage, replica) = (server_of(stored, 0), server_of(scraped, 0));
+/// Returns the exit code, and the number of stored samples or else the error. Each query may have one series.
+fn verify_series(stored: Vec<Labels>, scraped: Server, more: &[&str]) -> (Option<i32>, Value) {
+    let [storage, replica] = [Server::of(stored), scraped]
+        .map(|it| Server { limits: Some((1, i64::MAX)), ..it }.start());
     let (code, out, error) = verify(&storage, &replica, &[more, &["--json"]].concat());
     (
         code,
@@ -138,7 +186,7 @@ fn a_large_metric_of_one_instance_is_split_by_its_own_labels() {
         ["/a", "/b"].map(|path| up_with(&[code, &[("instance", "a"), ("path", path)]].concat()))
     });
     let series = Vec::from_iter(series);
-    assert_eq!(verify_series(series.clone(), series, &[]), (Some(0), json!(6 * 240)));
+    assert_eq!(verify_series(series.clone(), Server::of(series), &[]), (Some(0), json!(6 * 240)));
 }
 
 #[test]
@@ -148,47 +196,64 @@ fn it_splits_by_no_label_that_differs_between_replica_and_storage() {
         for (path, value) in ["/a", "/b", "/c"].into_iter().zip(values) {
             all.push(up_with(&[("instance", "a"), ("path", path), (label, value)]));
         }
-        all.iter_mut().for_each(|labels| labels.retain(|_, value| !value.is_empty()));
+
         all
     };
     // The replica adds `namespace="x"` to a series that has no namespace.
     let [stored, scraped] = [["x", "y", "x"], ["x", "y", ""]].map(|it| series("namespace", it));
-    assert_eq!(verify_series(stored, scraped, &[]), (Some(0), json!(3 * 240)));
+    let config = Some("global:\n  external_labels: {namespace: x}\n");
+    assert_eq!(
+        verify_series(stored, Server { config, ..Server::of(scraped) }, &[]),
+        (Some(0), json!(3 * 240))
+    );
     let [stored, scraped] = [["", "", ""], ["x", "y", "x"]].map(|it| series("namespace", it));
     let ignored = ["--ignore-label", "namespace"];
-    assert_eq!(verify_series(stored, scraped, &ignored), (Some(0), json!(3 * 240)));
+    assert_eq!(verify_series(stored, Server::of(scraped), &ignored), (Some(0), json!(3 * 240)));
 }
 
 #[test]
 fn it_splits_by_a_label_with_dots() {
     let series = Vec::from(["a", "b"].map(|it| up_with(&[("host.name", it)])));
-    assert_eq!(verify_series(series.clone(), series, &[]), (Some(0), json!(2 * 240)));
+    assert_eq!(verify_series(series.clone(), Server::of(series), &[]), (Some(0), json!(2 * 240)));
 }
 
-/// Answers each query with the series of the metric that it names, and a sample every 15 s.
-fn server_with(series: Vec<(Value, Value)>, warnings: Value) -> Endpoint {
-    Endpoint::start(move |got| {
-        let (query, end) =
-            (field(got, "query"), field(got, "time").parse::<f64>().unwrap_or_default() as i64);
-        let named =
-            series.iter().filter(|(labels, _)| query.contains(&labels["__name__"].to_string()));
-        let result = named.map(|(labels, point)| {
-            let points: Value = (end - 2000..end).filter(|it| it % 15 == 0).map(|time| json!([time, point])).collect();
-            json!({ "metric": labels, if point.is_object() { "histograms" } else { "values" }: points })
-        });
-        let data = match query.is_empty() {
-            true => series.iter().map(|(labels, _)| labels["__name__"].clone()).collect(),
-            false => json!({ "result": result.collect::<Value>() }),
-        };
-        let body = json!({ "status": "success", "data": data, "warnings": warnings }).to_string();
-        format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
-    })
+#[test]
+fn the_queries_grow_with_the_data_and_not_with_the_values_of_a_label() {
+    let series = || {
+        (0..7000).map(|it| {
+            up_with(&[("instance", "a")]).with("__name__", "m").with("user", &it.to_string())
+        })
+    };
+    let [storage, replica] = [(); 2].map(|()| Server::of(series()).start());
+    let (code, out, error) = verify_span(&storage, &replica, 60, &["--match", "m"]);
+    assert!(code == Some(0) && out.contains("28,000 stored samples"), "{out}{error}");
+    assert!(
+        replica.got().len() < 40 && error.contains("2 of 2 parts"),
+        "{} {error}",
+        replica.got().len()
+    );
+}
+
+#[test]
+fn a_replica_that_is_down_is_named_and_the_other_is_used() {
+    let down = Endpoint::nowhere();
+    let (code, out, _) = verify(
+        &server(BEGIN + 55),
+        &server(0),
+        &["--replica", &format!("http://{}", down.address)],
+    );
+    assert!(code == Some(1) && out.contains(&down.address.to_string()), "{out}");
+    assert!(out.contains(&format!("rounds missing{:>22}", 2)), "{out}");
 }
 
 #[test]
 fn a_native_histogram_is_compared_with_the_classic_series_that_it_was_converted_to() {
     let histogram = json!({ "count": "7", "sum": "2.5", "buckets": [[0, "-Inf", "0.1", "3"], [0, "0.1", "1", "2"]] });
-    let replica = server_with(vec![(json!({ "__name__": "h", "job": "j" }), histogram)], json!([]));
+    let replica = Server {
+        series: vec![(up_with(&[]).with("__name__", "h"), histogram)],
+        ..Server::default()
+    }
+    .start();
     let foreign = |at_most_one: &str| {
         let parts = [
             ("h_sum", "", "2.5"),
@@ -198,14 +263,10 @@ fn a_native_histogram_is_compared_with_the_classic_series_that_it_was_converted_
             ("h_bucket", "+Inf", "7"),
         ];
         let series = parts.map(|(name, bound, value)| {
-            let mut labels = json!({ "__name__": name, "job": "j", "site": "eu" });
-            if !bound.is_empty() {
-                labels["le"] = bound.into();
-            }
-            (labels, json!(value))
+            (up_with(&[("le", bound)]).with("__name__", name), json!(value))
         });
         let (_, out, error) = verify(
-            &server_with(series.into(), json!([])),
+            &Server { series: series.into(), ..Server::default() }.start(),
             &replica,
             &["--json", "--match", r#"{job="j"}"#],
         );
@@ -218,7 +279,7 @@ fn a_native_histogram_is_compared_with_the_classic_series_that_it_was_converted_
 #[test]
 fn series_that_no_label_can_split_are_an_error() {
     let series = Vec::from(["a", "b"].map(|it| up_with(&[("../ x", it)])));
-    let (code, error) = verify_series(series.clone(), series, &[]);
+    let (code, error) = verify_series(series.clone(), Server::of(series), &[]);
     assert!(code == Some(2) && error.to_string().contains("narrow --match"), "{error}");
 }
 
@@ -230,7 +291,11 @@ fn a_comparison_that_could_not_be_made_is_no_success() {
     for (storage, more, words) in [
         (&denying, &[][..], "answers 401: no\\u{1b} org id"),
         (&Endpoint::nowhere(), &[], "can't be asked"),
-        (&server_with(Vec::new(), json!(["a store is down"])), &[], "only a part: a store is down"),
+        (
+            &Server { warnings: vec!["a store is down"], ..Server::default() }.start(),
+            &[],
+            "only a part: a store is down",
+        ),
         (&good, &["--match", "up{instance=\"c\"}"], "the replicas have no sample"),
         (&good, &["--header", "geheim"], "a --header is not written as Name: value"),
     ] {
@@ -256,7 +321,7 @@ fn repair_retries_after_429_and_5xx_with_the_endpoints_credentials_and_stops_at_
     )
     .expect("a new file");
     let args = format!(
-        "repair --config h.yml --header Key:private --tenant team --storage http://{}/p --replica http://{}/p --from {BEGIN} --to {}",
+        "repair --config h.yml --header Key:private --header THANOS-TENANT:t --tenant team --storage http://{}/p --replica http://{}/p --from {BEGIN} --to {}",
         storage.address,
         replica.address,
         BEGIN + 120
@@ -274,21 +339,65 @@ fn repair_retries_after_429_and_5xx_with_the_endpoints_credentials_and_stops_at_
         "{error}"
     );
     assert!(!got[0].head.contains("private"), "{got:?}");
-    for part in ["POST /push ", "Bearer t\r", "X-Scope-OrgID: team"] {
+    for part in ["POST /push ", "Bearer t\r", "X-Scope-OrgID: team", "THANOS-TENANT: t"] {
         assert!(got.iter().all(|it| it.head.contains(part) && it.body == got[0].body), "{got:?}");
     }
 }
 
 #[test]
 fn a_query_is_repeated_after_429_and_5xx_and_not_after_a_denial() {
-    let statuses = std::sync::Mutex::new(vec![503, 429]);
+    // The first two requests ask what kind of storage this is, and are not repeated.
+    let statuses = std::sync::Mutex::new(vec![503, 429, 503, 503]);
     let storage = Endpoint::start(move |_| {
         let status = statuses.lock().expect("no panic").pop().unwrap_or(403);
         format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n").into()
     });
     let (code, _, error) = verify(&storage, &server(0), &[]);
     assert!(
-        code == Some(2) && error.contains("answers 403") && storage.got().len() == 3,
+        code == Some(2) && error.contains("answers 403") && storage.got().len() == 5,
         "{error}"
     );
+}
+
+#[test]
+fn queries_get_the_endpoints_tenant_and_two_tenants_are_refused() {
+    let (storage, replica) = (server(0), server(0));
+    let config =
+        "remote_write: [{url: 'http://storage/w', headers: {THANOS-TENANT: a, Api-Key: k}}]";
+    let file = temp_file(config);
+    let flags = ["--config", &file.to_string_lossy(), "--header", "thanos-tenant: b"];
+    assert_eq!(verify(&storage, &replica, &flags[..2]).0, Some(0));
+    assert!(
+        storage
+            .got()
+            .iter()
+            .all(|it| it.head.contains("THANOS-TENANT: a") && !it.head.contains("Api-Key"))
+    );
+    let (code, _, error) = verify(&storage, &replica, &flags);
+    assert!(code == Some(2) && error.contains("writes with another THANOS-TENANT"), "{error}");
+}
+
+#[test]
+fn repair_writes_nothing_while_a_stored_label_is_unexplained_or_names_another_tenant() {
+    let replica = Server::of([up_with(&[("instance", "a")])]).start();
+    for (label, words) in
+        [(("site", "eu"), "--storage-label site"), (("tenant_id", "a"), "THANOS-TENANT: a")]
+    {
+        let storage =
+            Server { hole: BEGIN + 55, ..Server::of([up_with(&[("instance", "a"), label])]) }
+                .start();
+        let args = format!(
+            "repair --storage http://{0}/p --remote http://{0}/w --replica http://{1}/p --from {BEGIN} --to {2}",
+            storage.address,
+            replica.address,
+            BEGIN + 120
+        );
+        let output = Command::new(env!("CARGO_BIN_EXE_highlander"))
+            .args(args.split(' '))
+            .output()
+            .expect("it was built");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && error.contains(words), "{error}");
+        assert!(storage.got().iter().all(|it| it.head.starts_with("GET")));
+    }
 }

@@ -225,7 +225,7 @@ def forbidden():
     return f"not with {request.headers['Authorization']}", 403
 
 
-@app.post("/store/<path:name>")
+@app.route("/store/<path:name>", methods=["GET", "POST"])
 def store(name):
     if os.path.exists("storage-down"):
         return "the storage is down", 503
@@ -238,6 +238,12 @@ def store(name):
     flask.g.owner = owner if time.time() < end else signer()
     if not flask.g.owner:
         return f"not with {given} {request.headers.get('X-Amz-Security-Token')}", 401
+    if request.method == "GET":
+        try:
+            url = f"http://127.0.0.1:{STORAGE_PORT}/{name}?{request.query_string.decode()}"
+            return urllib.request.urlopen(url).read()
+        except urllib.error.HTTPError as refusal:
+            return refusal.read(), refusal.code
     if STORAGE_PORT:
         headers = {it: request.headers[it] for it in ("Content-Type", "Content-Encoding")}
         url = f"http://127.0.0.1:{STORAGE_PORT}/api/v1/write"

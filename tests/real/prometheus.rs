@@ -245,7 +245,12 @@ impl Prometheus {
 
     /// Starts a server that takes remote writes, also out of order within this window.
     pub fn start_receiver(dir: &Path, name: &str, window: &str) -> Prometheus {
-        let config = format!("storage: {{tsdb: {{out_of_order_time_window: {window}}}}}");
+        Prometheus::start_receiver_with(dir, name, window, "")
+    }
+
+    /// `more` has further lines of its configuration.
+    pub fn start_receiver_with(dir: &Path, name: &str, window: &str, more: &str) -> Prometheus {
+        let config = format!("storage: {{tsdb: {{out_of_order_time_window: {window}}}}}\n{more}");
         run(
             dir,
             name,

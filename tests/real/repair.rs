@@ -10,8 +10,9 @@ use highlander::wire::remote_write::protobuf::{put_bytes, put_double, put_int64}
 use highlander::wire::remote_write::snappy;
 use serde_json::{Value, json};
 
+use crate::cloud::Cloud;
 use crate::http;
-use crate::program::fresh_dir;
+use crate::program::{free_port, fresh_dir};
 use crate::prometheus::Prometheus;
 use crate::storage::{Kind, Storage};
 use crate::wait::await_that;
@@ -46,7 +47,12 @@ struct Scene {
 impl Scene {
     fn new(name: &str) -> Scene {
         let dir = fresh_dir(name);
-        let replicas = ["a", "b"].map(|it| Prometheus::start_receiver(&dir, it, "3h"));
+        let replicas = ["a", "b"].map(|it| {
+            let rules = "[{action: drop, source_labels: [__name__], regex: private}, {target_label: id, replacement: ''}]";
+            let entry = format!("url: 'http://127.0.0.1:{}', send_native_histograms: true, write_relabel_configs: {rules}", free_port());
+            let config = format!("global: {{external_labels: {{site: east, pod: {it}}}}}\nremote_write: [{{{entry}}}]");
+            Prometheus::start_receiver_with(&dir, it, "3h", &config)
+        });
         let scene = Scene {
             dir,
             start_s: highlander::runtime::clock::unix_now().0 / 1000 - ROUNDS * INTERVAL_S,
@@ -66,6 +72,8 @@ impl Scene {
             for (place, (name, le)) in (0..).zip(SERIES).filter(|it| has(it.1.0, round)) {
                 let labels = [
                     ("__name__", name),
+                    // The senders remove this label, so only the replicas, which have no `site`, have it.
+                    ("id", if site.is_empty() && name == "work_total" { instance } else { "" }),
                     ("instance", instance),
                     ("job", "app"),
                     ("le", le),
@@ -87,11 +95,9 @@ impl Scene {
             .expect("it is taken");
     }
 
-    fn load_storage(&self, port: u16, site: &str, end: i64, dropped: &str) {
+    fn load_storage(&self, port: u16, site: &str, end: i64) {
         self.load(port, (0, site), |name, round| {
-            !["private", "brief", dropped].contains(&name)
-                && !OUTAGE.contains(&round)
-                && round < end
+            !["private", "brief"].contains(&name) && !OUTAGE.contains(&round) && round < end
         });
     }
 
@@ -142,9 +148,10 @@ impl Scene {
             "{planned}"
         );
         assert_eq!(queries.iter().filter(differs).count(), queries.len());
-        [samples, 0].into_iter().for_each(|written| self.assert_writes(storage, all, [0, written]));
+        // Nothing confirms the name of `brief`.
+        [samples, 0].into_iter().for_each(|written| self.assert_writes(storage, all, [1, written]));
         assert_eq!(queries.iter().find(differs), None);
-        assert_eq!(self.run(storage, r#"verify --match {__name__=~"up|w.*"}"#).0, Some(0));
+        assert_eq!(self.run(storage, r#"verify --match {__name__!="brief"}"#).0, Some(0));
         assert_eq!(
             self.query(storage, r#"count({job="app",site=""} or private or brief)"#),
             Value::Null
@@ -180,19 +187,16 @@ fn series(labels: &[(&str, &str)], time_ms: i64, count: i64) -> Vec<u8> {
 fn queries_over_a_repaired_outage_in_prometheus_give_the_replicas_own_results() {
     let scene = Scene::new("repair-prometheus");
     let storage = Prometheus::start_receiver(&scene.dir, "storage", "3h");
-    scene.load_storage(storage.port(), "east", ROUNDS, "");
+    scene.load_storage(storage.port(), "east", ROUNDS);
     scene.assert_repaired([storage.port(), scene.replicas[1].port()], &QUERIES, 1200);
-    scene.assert_writes(
-        storage.port(),
-        r#"REMOTE --new-series site="east" --match {job="app"}"#,
-        [0, 0],
-    );
+    scene.assert_writes(storage.port(), "REMOTE --new-series none", [1, 0]);
     scene.assert_writes(
         storage.port(),
         r#"REMOTE --new-series site="east" --match brief"#,
         [0, 20],
     );
     assert!(scene.query(storage.port(), r#"brief{site="east"}"#).is_array());
+    scene.assert_writes(storage.port(), "REMOTE", [0, 0]);
 }
 
 #[test]
@@ -201,56 +205,85 @@ fn queries_over_a_repaired_outage_in_victoria_metrics_give_the_replicas_own_resu
     let both =
         ["repair-stored", "repair-own"].map(|it| Storage::start(&fresh_dir(it), Kind::NewVictoria));
     let ports = both.each_ref().map(Storage::port);
-    scene.load_storage(ports[0], "east", ROUNDS, "native");
-    scene.load(ports[1], (0, ""), |name, _| name != "native");
+    scene.load_storage(ports[0], "east", ROUNDS);
+    scene.load(ports[1], (0, "own"), |_, _| true);
     await_that("the samples show", || {
         ports.iter().all(|it| {
             http::get(*it, "/internal/force_flush").is_ok()
                 && scene.query(*it, QUERIES[2]).is_array()
         })
     });
-    scene.assert_repaired(ports, &QUERIES[..3], 1000);
+    scene.assert_repaired(ports, &[&QUERIES[..3], &["sum(native_bucket)"]].concat(), 1200);
 }
 
 #[test]
-fn it_writes_nothing_that_may_still_come_or_has_two_places_and_names_what_the_storage_needs() {
+fn it_writes_nothing_that_may_still_come_and_names_what_the_storage_needs() {
     let scene = Scene::new("repair-refusals");
     let [storage, strict] = [("storage", "3h"), ("strict", "0s")]
         .map(|it| Prometheus::start_receiver(&scene.dir, it.0, it.1));
-    let stops = |port, words| {
-        let (code, error) = scene.run(port, "repair REMOTE");
-        assert!(code == Some(2) && error.to_string().contains(words), "{error}");
-    };
-    scene.load_storage(storage.port(), "east", OUTAGE.start, "");
+    scene.load_storage(storage.port(), "east", OUTAGE.start);
     scene.assert_writes(storage.port(), "REMOTE --to now", [1, 0]);
-    ["east", "west"].into_iter().for_each(|it| scene.load_storage(storage.port(), it, ROUNDS, ""));
-    stops(storage.port(), "--storage-match");
-    scene.assert_writes(storage.port(), r#"REMOTE --storage-match site="east""#, [0, 200]);
-
-    let endpoint = json!({ "url": format!("http://127.0.0.1:{}/api/v1/write", storage.port()), "write_relabel_configs": [{ "target_label": "site", "replacement": "west" }] });
-    std::fs::write(scene.dir.join("h.yml"), json!({ "remote_write": [endpoint] }).to_string())
-        .expect("the folder is ours");
-    scene.assert_writes(storage.port(), "--config h.yml", [0, 200]);
-    scene.load_storage(strict.port(), "east", ROUNDS, "");
-    stops(strict.port(), "out_of_order_time_window");
+    scene.load_storage(strict.port(), "east", ROUNDS);
+    let (code, error) = scene.run(strict.port(), "repair REMOTE");
+    assert!(code == Some(2) && error.to_string().contains("out_of_order_time_window"), "{error}");
 }
 
 #[test]
-fn it_writes_neither_into_another_senders_series_nor_one_that_its_sender_has_dropped_since() {
-    let scene = Scene::new("repair-places");
+fn it_writes_only_into_the_series_that_the_configurations_name() {
+    let scene = Scene::new("repair-names");
     let storage = Prometheus::start_receiver(&scene.dir, "storage", "3h");
-    let port = storage.port();
-    scene.load(port, (0, "east"), |name, round| name == "up" || name == "private" && round < 20);
-    scene.assert_writes(port, "REMOTE --match private --to 5m", [0, 0]);
+    let (port, rounds) = (storage.port(), |site: &str| {
+        storage
+            .samples_of(&format!("up{{site='{site}'}}"))
+            .iter()
+            .map(|it| it.1.len())
+            .sum::<usize>()
+    });
+    ["east", "west"].into_iter().for_each(|it| scene.load_storage(port, it, ROUNDS));
+    scene.assert_writes(port, "REMOTE --match up", [0, 200]);
+    assert_eq!([rounds("east"), rounds("west")], [360, 160]);
 
-    // The replicas' own series has had a further label for a while.
-    for port in [port, scene.replicas[1].port()] {
-        scene.load(port, (0, "late"), |name, round| name == "work_total" && round > 150);
+    let rules = json!([{ "target_label": "site", "replacement": "west" }]);
+    let endpoint = json!({ "url": format!("http://127.0.0.1:{port}/api/v1/write"), "write_relabel_configs": rules });
+    std::fs::write(scene.dir.join("h.yml"), json!({ "remote_write": [endpoint] }).to_string())
+        .expect("the folder is ours");
+    scene.assert_writes(port, "--config h.yml --match up", [0, 200]);
+    assert_eq!([rounds("east"), rounds("west")], [360, 360]);
+}
+
+#[test]
+fn queries_carry_the_signature_or_the_token_of_a_managed_storages_endpoint() {
+    let scene = Scene::new("repair-managed");
+    let storage = Prometheus::start_receiver(&scene.dir, "storage", "3h");
+    scene.load_storage(storage.port(), "east", ROUNDS);
+    let cloud = Cloud::start(&scene.dir, storage.port());
+    for (metric, keys) in [
+        (
+            "work_total",
+            "sigv4: {region: eu-west-1, access_key: STATIC, secret_key: secret/of+STATIC}",
+        ),
+        (
+            "up",
+            "oauth2: {client_id: header, client_secret: '$SECRET', token_url: 'http://$PLAIN/token'}",
+        ),
+    ] {
+        let config = format!("remote_write: [{{url: 'http://$PLAIN/store/write', {keys}}}]");
+        std::fs::write(scene.dir.join("h.yml"), cloud.fill(&config)).expect("the folder is ours");
+        let args = format!(
+            "repair --config h.yml --match {metric} --from now-100m --storage http://$PLAIN/store --replica http://127.0.0.1:{}",
+            scene.replicas[1].port()
+        );
+        let command = cloud.environment(&[]);
+        let output = Command::new(&command[0])
+            .args(&command[1..])
+            .arg(env!("CARGO_BIN_EXE_highlander"))
+            .args(cloud.fill(&args).split(' '))
+            .current_dir(&scene.dir)
+            .output()
+            .expect("it was built");
+        assert!(
+            output.status.success() && output.stdout.starts_with(b"Wrote 200 samples"),
+            "{output:?}"
+        );
     }
-    scene.load(port, (0, ""), |name, round| name == "work_total" && round != 40);
-    scene.assert_writes(port, "REMOTE --match work_total", [0, 2]);
-
-    scene.load(port, (5, "west"), |name, round| name == "up" || name == "brief" && round > 170);
-    let (code, error) = scene.run(port, "repair REMOTE --match brief");
-    assert!(code == Some(2) && error.to_string().contains("another sender's"), "{error}");
 }

@@ -12,6 +12,7 @@ mod lateness;
 mod ledger;
 mod queue;
 mod rates;
+mod repair;
 mod seeds;
 #[path = "../support/time.rs"]
 mod time;

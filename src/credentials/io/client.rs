@@ -118,24 +118,16 @@ impl IssuerClient {
     fn exchange(&self, question: &IssuerRequest<'_>, url: &Url) -> io::Result<Response> {
         let proxy = self.proxies.of(url.scheme, &url.host, url.port).filter(|_| !question.is_local);
         let (host, port) = proxy.map_or((&url.host, url.port), |it| (&it.host, it.port));
-        let mut connection =
+        let connection =
             Connection::open_within(&format!("{host}:{port}"), OPEN_TIMEOUT, CONNECT_TIMEOUT)?;
         let (body, deadline) =
             (form::encode(question.form).into_bytes(), Instant::now() + RESPONSE_TIMEOUT);
         let head = head_of(question, url, &body)?;
-        if url.scheme == Scheme::Http {
-            let head = proxy.map(|it| it.plain_head(&head)).unwrap_or(head);
-            return connection.send(&[head, body].concat(), deadline, ANSWER_BYTES_MAX);
-        }
-        if let Some(proxy) = proxy {
-            let tunnel = proxy.connect_head(&url.host, url.port);
-            let Response { status, .. } = connection.send(&tunnel, deadline, ANSWER_BYTES_MAX)?;
-            if !(200..300).contains(&status) {
-                return Err(io::Error::other(format!("its proxy answers {status}")));
-            }
-        }
-        let tls = (self.tls)(&url.host).map_err(io::Error::other)?;
-        connection.with_tls(Some(&tls))?.send(&[head, body].concat(), deadline, ANSWER_BYTES_MAX)
+        let (connection, head) = connection.through(proxy, url, head, deadline)?;
+        let tls = (url.scheme == Scheme::Https).then(|| (self.tls)(&url.host));
+        let mut connection =
+            connection.with_tls(tls.transpose().map_err(io::Error::other)?.as_ref())?;
+        connection.send(&[head, body].concat(), deadline, ANSWER_BYTES_MAX)
     }
 }
 

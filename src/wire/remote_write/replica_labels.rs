@@ -55,7 +55,7 @@ impl ReplicaLabels {
         ReplicaLabels { names: names.iter().map(|name| name.as_bytes().into()).collect() }
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
         self.names.iter().map(|name| &**name)
     }
 

@@ -1,6 +1,6 @@
 //! A series selector as operators type it in PromQL: `up{job="node",instance="host9:9100"}`.
 //!
-//! Only `=` is understood. The selector may leave labels out, as nobody knows all that a series has.
+//! A [`Selector`] has only `=`. It may leave labels out, as nobody knows all that a series has.
 
 use std::fmt;
 
@@ -36,25 +36,42 @@ impl fmt::Display for SelectorError {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operator {
+    Equal,
+    NotEqual,
+    Matches,
+    NotMatches,
+}
+
+/// Reads a selector with any operators. Each matcher is a label's name, an operator and a value.
+pub fn parse_matchers(text: &str) -> Result<Vec<(String, Operator, String)>, SelectorError> {
+    let (mut rest, mut matchers) = (text.trim_start(), Vec::new());
+    matchers
+        .extend(take_name(&mut rest).map(|name| (METRIC_NAME.to_owned(), Operator::Equal, name)));
+    if take(&mut rest, "{") {
+        while !take(&mut rest, "}") {
+            matchers.push(take_matcher(&mut rest)?);
+            if !take(&mut rest, ",") && !rest.starts_with('}') {
+                return Err(SelectorError::Expected("a comma or a closing brace"));
+            }
+        }
+    }
+    rest.is_empty().then_some(matchers).ok_or(SelectorError::Expected("the end of the selector"))
+}
+
 impl Selector {
     pub fn parse(text: &str) -> Result<Selector, SelectorError> {
         if text.len() > SELECTOR_BYTES_MAX {
             return Err(SelectorError::TooLong);
         }
-        let (mut rest, mut labels) = (text.trim_start(), Vec::new());
-        labels.extend(take_name(&mut rest).map(|name| (METRIC_NAME.to_owned(), name)));
-        if take(&mut rest, "{") {
-            while !take(&mut rest, "}") {
-                labels.push(take_matcher(&mut rest)?);
-                if !take(&mut rest, ",") && !rest.starts_with('}') {
-                    return Err(SelectorError::Expected("a comma or a closing brace"));
-                }
-            }
-        }
-        match (rest.is_empty(), labels.iter().any(|(_, value)| !value.is_empty())) {
-            (false, _) => Err(SelectorError::Expected("the end of the selector")),
-            (true, false) => Err(SelectorError::Empty),
-            (true, true) => Ok(Selector(labels)),
+        let matchers = parse_matchers(text)?;
+        if matchers.iter().any(|it| it.1 != Operator::Equal) {
+            Err(SelectorError::OtherOperator)
+        } else if matchers.iter().all(|it| it.2.is_empty()) {
+            Err(SelectorError::Empty)
+        } else {
+            Ok(Selector(matchers.into_iter().map(|(name, _, value)| (name, value)).collect()))
         }
     }
 
@@ -73,21 +90,25 @@ impl Selector {
 }
 
 /// Consumes one `name="value"` matcher, or a quoted metric name.
-fn take_matcher(rest: &mut &str) -> Result<(String, String), SelectorError> {
+fn take_matcher(rest: &mut &str) -> Result<(String, Operator, String), SelectorError> {
     let quoted = take_quoted(rest)?;
     let is_quoted = quoted.is_some();
     let name =
         quoted.or_else(|| take_name(rest)).ok_or(SelectorError::Expected("a label's name"))?;
-    if rest.starts_with('!') || rest.starts_with("=~") {
-        return Err(SelectorError::OtherOperator);
-    }
-    match (take(rest, "="), is_quoted) {
-        (true, _) => {
-            Ok((name, take_quoted(rest)?.ok_or(SelectorError::Expected("a value in quotes"))?))
+    let operators = [
+        ("=~", Operator::Matches),
+        ("!~", Operator::NotMatches),
+        ("!=", Operator::NotEqual),
+        ("=", Operator::Equal),
+    ];
+    match (operators.into_iter().find(|it| take(rest, it.0)), is_quoted) {
+        (Some((_, operator)), _) => {
+            let value = take_quoted(rest)?.ok_or(SelectorError::Expected("a value in quotes"))?;
+            Ok((name, operator, value))
         }
         // Prometheus 3 quotes a metric name that contains dots.
-        (false, true) => Ok((METRIC_NAME.to_owned(), name)),
-        (false, false) => Err(SelectorError::Expected("= behind a label's name")),
+        (None, true) => Ok((METRIC_NAME.to_owned(), Operator::Equal, name)),
+        (None, false) => Err(SelectorError::Expected("= behind a label's name")),
     }
 }
 
@@ -116,6 +137,18 @@ fn take_quoted(rest: &mut &str) -> Result<Option<String>, SelectorError> {
                 'n' => '\n',
                 'r' => '\r',
                 't' => '\t',
+                sign @ ('x' | 'u' | 'U') => {
+                    let length = if sign == 'x' {
+                        2
+                    } else if sign == 'u' {
+                        4
+                    } else {
+                        8
+                    };
+                    let digits = (0..length).map(|_| next()).collect::<Result<String, _>>()?;
+                    let code = u32::from_str_radix(&digits, 16).ok().and_then(char::from_u32);
+                    code.ok_or(SelectorError::Expected("a character's code behind its backslash"))?
+                }
                 sign => sign,
             },
             sign => sign,

@@ -1,7 +1,7 @@
 //! Sends the samples of a repair to an endpoint, by the proxy's own way: with its credentials, TLS and redirects.
 
 use std::future::poll_fn;
-use std::io::{self, Write};
+use std::io::{self, Write as _};
 use std::os::unix::net::UnixStream;
 use std::pin::pin;
 use std::task::Poll;
@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use monoio::io::AsyncReadRent;
 
+use super::access::Headers;
 use crate::base::limits::{DECODED_BYTES_MAX, RETRY_AFTER_MAX, TICK_100MS};
 use crate::base::text::plain;
 use crate::base::time::Millis;
-use crate::cli::{Cli, Repair};
 use crate::config::Config;
-use crate::relabel::rule::Rule;
+use crate::credentials::io::renewer::CredentialRenewer;
 use crate::runtime::clock::{Clock, DeadlineSlot, Deadlines, unix_now};
 use crate::runtime::driver::{self, DriverChoice, DriverKind};
 use crate::runtime::log::{Format, Level, Log};
@@ -24,9 +24,10 @@ use crate::server::endpoint_registry::EndpointRegistry;
 use crate::upstream::delivery::{Delivery, RequestFormats};
 use crate::upstream::endpoint::{Endpoints, Recipient, SendContext};
 use crate::upstream::exchange;
-use crate::verify::api::Labels;
-use crate::verify::rounds::Sample;
+use crate::verify::series::{Labels, Sample};
+use crate::verify::servers::{Point, Write};
 use crate::wire::http::answer::{WriteStatus, retry_after};
+use crate::wire::http::form;
 use crate::wire::remote_write::protobuf::{put_bytes, put_double, put_int64};
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -42,20 +43,15 @@ const TOO_OLD: [&str; 5] = ["out of order", "out-of-order", "out of bounds", "to
 const TOO_OLD_REMEDY: &str = "; let the storage take samples of that age: storage.tsdb.out_of_order_time_window in \
     Prometheus, out_of_order_time_window in Mimir's and Cortex' limits, --tsdb.out-of-order.time-window in Thanos";
 
-pub enum Point {
-    Float(Sample),
-    /// A `prometheus.Histogram`.
-    Histogram(Vec<u8>),
-}
+/// Fields of `prometheus.TimeSeries`.
+const FLOAT_FIELD: u32 = 2;
+pub const HISTOGRAM_FIELD: u32 = 4;
 
 pub struct Writer {
     endpoints: Endpoints,
     clock: Clock,
     log: Log,
-    /// A request without a body.
-    template: WriteRequest,
-    message: Vec<u8>,
-    samples: usize,
+    headers: Headers,
     samples_per_second: u32,
     next_request_at: Instant,
 }
@@ -67,64 +63,84 @@ struct Failure {
     retry_after: Option<Millis>,
 }
 
-impl Point {
-    const FLOAT_FIELD: u32 = 2;
-    pub const HISTOGRAM_FIELD: u32 = 4;
-}
-
 impl Writer {
-    /// Also returns the endpoint's relabelling, which the writer does not apply: stored labels have been through it.
-    pub fn new(
-        options: &Repair,
-        headers: &[(String, String)],
-    ) -> Result<(Writer, Vec<Rule>), String> {
-        if options.rate == 0 {
-            return Err("--rate must be 1 or more".into());
-        }
-        let (mut config, clock) = (config_of(options)?, Clock::start());
-        let rules = std::mem::take(&mut config.endpoints[0].relabel_rules);
+    /// Writes go to the configuration's first endpoint, with these further headers.
+    pub fn start(
+        config: &Config,
+        headers: Headers,
+        samples_per_second: u32,
+    ) -> Result<Writer, String> {
+        let clock = Clock::start();
         let log = Log::start(Level::Error, Format::Text).map_err(|error| error.to_string())?;
         let registry = EndpointRegistry::default()
-            .updated(&config, clock, &log)
+            .updated(config, clock, &log)
             .map_err(|error| error.to_string())?;
-        let head = format!(
-            "POST /api/v1/write HTTP/1.1\r\nHost: storage\r\nUser-Agent: highlander-repair\r\nContent-Type: application/x-protobuf\r\n\
-             Content-Encoding: snappy\r\nX-Prometheus-Remote-Write-Version: 0.1.0\r\n{}Content-Length: 0\r\n\r\n",
-            String::from_iter(headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")))
-        );
-        let writer = Writer {
-            endpoints: Endpoints::new(registry.endpoints().cloned().collect()),
+        let endpoints = Endpoints::new(registry.endpoints().cloned().collect());
+        Ok(Writer {
+            endpoints,
             clock,
             log,
-            template: WriteRequest::new(head.clone().into(), head.len(), Protocol::V1),
-            message: Vec::new(),
-            samples: 0,
-            samples_per_second: options.rate,
+            headers,
+            samples_per_second,
             next_request_at: Instant::now(),
-        };
-        Ok((writer, rules))
+        })
     }
 
-    pub fn add(&mut self, labels: &Labels, points: &[Point]) -> Result<(), String> {
-        let batch = BATCH_SAMPLES.min(self.samples_per_second as usize);
-        for points in points.chunks(batch) {
-            if self.samples + points.len() > batch || self.message.len() > BATCH_BYTES {
-                self.flush()?;
+    /// Returns the endpoint's expiring credentials, for the queries.
+    pub fn credentials(&self) -> Option<(CredentialRenewer, Clock)> {
+        Some((self.endpoints.all()[0].credentials.clone()?, self.clock))
+    }
+
+    pub fn write(&mut self, extra_labels: &Labels, writes: &[Write]) -> Result<(), String> {
+        let (template, batch) =
+            (self.template(extra_labels), BATCH_SAMPLES.min(self.samples_per_second as usize));
+        let (mut message, mut samples) = (Vec::new(), 0);
+        for Write { labels, points } in writes {
+            for points in points.chunks(batch) {
+                if samples + points.len() > batch || message.len() > BATCH_BYTES {
+                    self.deliver(
+                        &template,
+                        &std::mem::take(&mut message),
+                        std::mem::take(&mut samples),
+                    )?;
+                }
+                // VictoriaMetrics stores a second histogram of one `TimeSeries` under a wrong name, or not at all.
+                for points in points
+                    .chunk_by(|one, next| matches!([one, next], [Point::Float(_), Point::Float(_)]))
+                {
+                    put_bytes(&mut message, 1, &time_series(labels, points));
+                }
+                samples += points.len();
             }
-            put_bytes(&mut self.message, 1, &time_series(labels, points));
-            self.samples += points.len();
         }
-        Ok(())
+        if samples > 0 { self.deliver(&template, &message, samples) } else { Ok(()) }
     }
 
-    /// Sends what has been added, and retries after 429, 5xx and failed connections.
-    pub fn flush(&mut self) -> Result<(), String> {
-        let (samples @ 1.., message) =
-            (std::mem::take(&mut self.samples), std::mem::take(&mut self.message))
-        else {
-            return Ok(());
-        };
-        let request = self.template.with_message(&message).map_err(|error| error.to_string())?;
+    /// Returns a request without a body.
+    fn template(&self, extra_labels: &Labels) -> WriteRequest {
+        let labels = extra_labels
+            .iter()
+            .map(|(name, value)| form::encode(&[("extra_label", &format!("{name}={value}"))]));
+        let target = format!("/api/v1/write?{}", Vec::from_iter(labels).join("&"));
+        let head = format!(
+            "POST {} HTTP/1.1\r\nHost: storage\r\nUser-Agent: highlander-repair\r\nContent-Type: application/x-protobuf\r\n\
+             Content-Encoding: snappy\r\nX-Prometheus-Remote-Write-Version: 0.1.0\r\n{}Content-Length: 0\r\n\r\n",
+            target.trim_end_matches('?'),
+            String::from_iter(
+                self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n"))
+            )
+        );
+        WriteRequest::new(head.clone().into(), head.len(), Protocol::V1)
+    }
+
+    /// Sends one request, and retries after 429, 5xx and failed connections.
+    fn deliver(
+        &mut self,
+        template: &WriteRequest,
+        message: &[u8],
+        samples: usize,
+    ) -> Result<(), String> {
+        let request = template.with_message(message).map_err(|error| error.to_string())?;
         thread::sleep(self.next_request_at.saturating_duration_since(Instant::now()));
         self.next_request_at =
             Instant::now() + Duration::from_secs(samples as u64) / self.samples_per_second;
@@ -198,28 +214,6 @@ impl Writer {
     }
 }
 
-/// Returns a configuration with exactly one endpoint.
-fn config_of(options: &Repair) -> Result<Config, String> {
-    let Repair { config, remote, endpoint, ca_file, .. } = options.clone();
-    let remote = remote.or((options.dry_run && config.is_none()).then(|| "none".into()));
-    if remote.is_some() == config.is_some() {
-        return Err("name the storage's URL for writes with --remote, or give --config".into());
-    }
-    let remote_ca_file =
-        ca_file.filter(|_| remote.as_ref().is_some_and(|it| it.starts_with("https")));
-    // Nothing listens, so the storage may have any port.
-    let flags =
-        Cli { config, remote, remote_ca_file, listen: vec!["0.0.0.0:0".into()], ..Cli::default() };
-    let mut config = Config::from_cli(&flags).map_err(|faults| faults.join("; "))?;
-    let names = Vec::from_iter(config.endpoints.iter().map(|it| it.name.clone())).join(", ");
-    config.endpoints.retain(|it| endpoint.as_ref().is_none_or(|name| it.name == *name));
-    if config.endpoints.len() == 1 {
-        Ok(config)
-    } else {
-        Err(format!("choose one with --endpoint: {names}"))
-    }
-}
-
 /// Runs `work`, and enforces its deadlines as a core's tick would.
 async fn with_deadlines<T>(
     clock: Clock,
@@ -254,7 +248,7 @@ async fn with_deadlines<T>(
 /// Encodes a `prometheus.TimeSeries`.
 fn time_series(labels: &Labels, points: &[Point]) -> Vec<u8> {
     let (mut series, mut part) = (Vec::new(), Vec::new());
-    for (name, value) in labels {
+    for (name, value) in labels.iter() {
         part.clear();
         put_bytes(&mut part, 1, name.as_bytes());
         put_bytes(&mut part, 2, value.as_bytes());
@@ -262,12 +256,12 @@ fn time_series(labels: &Labels, points: &[Point]) -> Vec<u8> {
     }
     for point in points {
         match point {
-            Point::Histogram(message) => put_bytes(&mut series, Point::HISTOGRAM_FIELD, message),
-            Point::Float(Sample { time, value, .. }) => {
+            Point::Histogram(_, message) => put_bytes(&mut series, HISTOGRAM_FIELD, message),
+            Point::Float(Sample { time, value }) => {
                 part.clear();
                 put_double(&mut part, 1, *value);
                 put_int64(&mut part, 2, *time);
-                put_bytes(&mut series, Point::FLOAT_FIELD, &part);
+                put_bytes(&mut series, FLOAT_FIELD, &part);
             }
         }
     }

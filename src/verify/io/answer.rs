@@ -1,0 +1,176 @@
+//! Parses the answers of the query API straight into series.
+//!
+//! A tree of JSON values takes up to a hundred times the bytes of its text. Here, what has no
+//! sample is dropped as it is read, and all else takes a few times its bytes.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::de::{IgnoredAny, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use crate::verify::series::{Histogram, Sample, Series};
+
+#[derive(Deserialize)]
+#[serde(bound = "T: Deserialize<'de>")]
+pub struct Answer<T> {
+    #[serde(default)]
+    pub status: String,
+    pub data: Option<T>,
+    pub error: Option<String>,
+    pub warnings: Option<List<Warning, String>>,
+    #[serde(default, rename = "isPartial")]
+    pub is_partial: bool,
+}
+
+/// The `data` of a query for raw samples, or of a range query.
+#[derive(Deserialize)]
+pub struct Matrix {
+    pub result: Option<List<RawSeries, Series>>,
+}
+
+/// The `data` of `status/config`.
+#[derive(Deserialize)]
+pub struct ShownConfig {
+    pub yaml: String,
+}
+
+/// The `data` of Thanos' `stores`: the stores of each kind.
+pub type Stores = BTreeMap<String, List<Store, BTreeSet<String>>>;
+
+/// A JSON list whose items are converted or dropped one by one.
+pub struct List<Raw, Kept>(pub Vec<Kept>, PhantomData<Raw>);
+
+#[derive(Deserialize)]
+pub struct Warning(String);
+
+#[derive(Deserialize)]
+pub struct Store {
+    #[serde(rename = "labelSets")]
+    label_sets: Option<Vec<BTreeMap<String, IgnoredAny>>>,
+}
+
+#[derive(Deserialize)]
+pub struct RawSeries {
+    #[serde(default)]
+    metric: BTreeMap<Box<str>, Box<str>>,
+    values: Option<Vec<(f64, Number)>>,
+    histograms: Option<Vec<(f64, RawHistogram)>>,
+}
+
+#[derive(Deserialize)]
+struct RawHistogram {
+    count: Number,
+    sum: Number,
+    /// Each is its kind of bounds, the lower, the upper, and its count.
+    buckets: Option<Vec<(IgnoredAny, IgnoredAny, Number, Number)>>,
+}
+
+/// A number, which the query API writes as a string.
+struct Number(f64);
+
+impl From<Warning> for Option<String> {
+    /// Prometheus 2 lists its remarks on a query's style among the warnings.
+    fn from(Warning(text): Warning) -> Option<String> {
+        Some(text).filter(|it| !it.is_empty() && !it.starts_with("PromQL info"))
+    }
+}
+
+impl From<Store> for Option<BTreeSet<String>> {
+    fn from(store: Store) -> Option<BTreeSet<String>> {
+        let names = store.label_sets?.into_iter().flat_map(BTreeMap::into_keys);
+        Some(BTreeSet::from_iter(names)).filter(|it| !it.is_empty())
+    }
+}
+
+impl From<RawSeries> for Option<Series> {
+    fn from(raw: RawSeries) -> Option<Series> {
+        let millis = |seconds: f64| (seconds * 1000.0).round().clamp(-1e15, 1e15) as i64;
+        let floats = raw.values.into_iter().flatten();
+        let mut samples =
+            Vec::from_iter(floats.map(|it| Sample { time: millis(it.0), value: it.1.0 }));
+        let mut histograms = Vec::new();
+        for (seconds, RawHistogram { count, sum, buckets }) in raw.histograms.into_iter().flatten()
+        {
+            let (time, buckets) = (millis(seconds), buckets.into_iter().flatten());
+            samples.push(Sample { time, value: sum.0 });
+            let buckets = buckets.map(|it| (it.2.0, it.3.0)).collect();
+            histograms.extend((!sum.0.is_nan()).then_some(Histogram {
+                time,
+                count: count.0,
+                buckets,
+            }));
+        }
+        samples.retain(|it| !it.value.is_nan());
+        samples.sort_by_key(|it| it.time);
+        samples.shrink_to_fit();
+        histograms.sort_by_key(|it| it.time);
+        (!samples.is_empty()).then(|| Series {
+            labels: raw.metric.into_iter().collect(),
+            samples,
+            histograms,
+        })
+    }
+}
+
+impl<'de> Deserialize<'de> for Number {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Number, D::Error> {
+        #[derive(Deserialize)]
+        struct Text<'t>(#[serde(borrow)] Cow<'t, str>);
+        Text::deserialize(deserializer)?.0.parse().map(Number).map_err(serde::de::Error::custom)
+    }
+}
+
+impl<'de, Raw: Deserialize<'de> + Into<Option<Kept>>, Kept> Deserialize<'de> for List<Raw, Kept> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(List(Vec::new(), PhantomData))
+    }
+}
+
+impl<'de, Raw: Deserialize<'de> + Into<Option<Kept>>, Kept> Visitor<'de> for List<Raw, Kept> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Self, A::Error> {
+        while let Some(item) = items.next_element::<Raw>()? {
+            self.0.extend(item.into());
+        }
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verify::series::{labels, samples};
+
+    fn result(text: &str) -> Vec<Series> {
+        let text =
+            format!(r#"{{"status":"success","data":{{"resultType":"matrix","result":[{text}]}}}}"#);
+        let answer: Answer<Matrix> = serde_json::from_str(&text).expect("it is an answer");
+        answer.data.and_then(|it| it.result).expect("it has a result").0
+    }
+
+    #[test]
+    fn floats_and_histograms_are_read_in_the_order_of_time_and_without_nan() {
+        let read = result(
+            r#"{"metric":{"a":"1","b":""},"values":[[3,"+Inf"],[2,"NaN"]],
+            "histograms":[[1,{"count":"7","sum":"2.5","buckets":[[0,"1","2","7"]]}]]}"#,
+        );
+        let histograms = vec![Histogram { time: 1000, count: 7.0, buckets: vec![(2.0, 7.0)] }];
+        assert_eq!(
+            read,
+            [Series { labels: labels("a=1"), samples: samples("1=2.5 3=inf"), histograms }]
+        );
+    }
+
+    #[test]
+    fn objects_without_a_sample_take_no_memory() {
+        assert_eq!(result(&vec![r#"{},{"metric":{"a":"1"}}"#; 10_000].join(",")).capacity(), 0);
+    }
+}

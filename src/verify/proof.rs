@@ -1,0 +1,491 @@
+//! Proves that a missing sample was meant to be stored under its computed name.
+//!
+//! The name follows today's rules, and the hole may be older than they are. A sample is written if
+//!
+//! * the storage has exactly that series before the hole and after it; or
+//! * the target's whole scrape is missing, and at the intact scrapes beside the hole the computed
+//!   series of that metric are exactly the stored ones. Where the target or the metric did not
+//!   exist there, the same metric on the sender's other targets stands in.
+//!
+//! Neither holds if the storage has a *stranger*, a series without a computed name, with the very
+//! timestamps of the missing samples: those were stored then, under another name.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::job::Job;
+use super::rounds::{Interval, Pick};
+use super::scrapes::{Scrape, Scrapes, Target};
+use super::senders::Sender;
+use super::series::{
+    INSTANCE, JOB, Labels, MINUTE_MS, NAME, Sample, has_time_within, neighbours, within,
+};
+use super::tally::Reason;
+use super::view::{Paired, View};
+
+/// A sample so young may be on its way, also behind a newer one.
+const FRESH_MS: i64 = MINUTE_MS;
+/// The time by which a sender's slowest shard, or a sample that Highlander holds, may follow the others.
+pub const DELAY_MAX_MS: i64 = 3 * MINUTE_MS;
+
+/// The stored scrapes on both sides of rounds that the storage has lost whole.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Edges {
+    hole: Range<i64>,
+    interval: Interval,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Side {
+    Before,
+    After,
+}
+
+/// What the intact scrapes on one side of a hole say about computed names, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Evidence {
+    None,
+    Agrees,
+    Unstored,
+    Renamed,
+}
+
+struct Strangers<'s> {
+    /// By metric, and by the times of their samples.
+    by_time: BTreeMap<&'s str, BTreeMap<i64, Vec<&'s Labels>>>,
+    /// The sorted times of the sender's strangers, by metric, job and instance.
+    by_target: BTreeMap<[&'s str; 3], Vec<i64>>,
+    sender: &'s Sender,
+}
+
+/// The target, or `None` for all, and then the metric, the side, its stored scrape and the interval.
+type EdgeKey<'k> = (Option<Option<usize>>, &'k str, Side, i64, Interval);
+
+pub struct Prover<'p> {
+    job: &'p Job,
+    sender: &'p Sender,
+    view: &'p View,
+    scrapes: &'p Scrapes,
+    now: i64,
+    /// The view's series by metric and target.
+    groups: BTreeMap<&'p str, BTreeMap<Option<usize>, Vec<(&'p Labels, &'p Paired)>>>,
+    strangers: Strangers<'p>,
+    stranger_scrapes: Strangers<'p>,
+    newest_stored: i64,
+    /// Results that many samples share.
+    evidence: BTreeMap<EdgeKey<'p>, Evidence>,
+    renamed: BTreeMap<(usize, i64), bool>,
+    brief: BTreeMap<&'p str, bool>,
+}
+
+/// The empty rounds between two stored samples of a series, of which either may be lacking.
+struct Hole<'h> {
+    name: &'h Labels,
+    series: &'h Paired,
+    target: Option<usize>,
+    around: [Option<&'h Sample>; 2],
+    span: Range<i64>,
+}
+
+impl Edges {
+    /// Returns the edges of the hole of a sample's target. If the target has begun or ended in the
+    /// hole, or there is none, they are those of an outage of the whole sender.
+    pub fn of(
+        series: &Paired,
+        scrapes: &Scrapes,
+        target: Option<usize>,
+        pick: &Pick,
+    ) -> Option<Edges> {
+        let (time, mut interval) = (pick.sample.time, series.interval());
+        let Some(up) = target.map(|at| &scrapes.targets[at].up) else {
+            return Some(Edges { hole: scrapes.outage(pick.replica, time)?, interval });
+        };
+        interval = interval.max(up.interval());
+        // An outage that begins during a scrape takes a part of it, and may leave its `up`.
+        let rounds = [time, time + up.interval().0, time - up.interval().0];
+        let time = rounds.into_iter().find(|it| up.interval().is_free(&up.stored, *it))?;
+        let hole = match neighbours(&up.stored, time) {
+            [Some(before), Some(after)] => before.time..after.time,
+            _ => scrapes.outage(pick.replica, time)?,
+        };
+        Some(Edges { hole, interval })
+    }
+
+    /// Returns the spans whose samples the proof needs.
+    pub fn spans(&self) -> [Range<i64>; 2] {
+        [Side::Before, Side::After].map(|side| self.span(side, 0..5))
+    }
+
+    /// Returns the times that lie so many half intervals outside the hole.
+    fn span(&self, side: Side, halves: Range<i64>) -> Range<i64> {
+        let [near, far] = [halves.start, halves.end].map(|it| it * self.interval.0 / 2);
+        match side {
+            Side::Before => self.hole.start - far..self.hole.start - near + 1,
+            Side::After => self.hole.end + near..self.hole.end + far + 1,
+        }
+    }
+}
+
+impl<'p> Prover<'p> {
+    pub fn new(
+        job: &'p Job,
+        sender: &'p Sender,
+        view: &'p View,
+        scrapes: &'p Scrapes,
+        now: i64,
+    ) -> Prover<'p> {
+        let mut groups = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+        for (name, series) in view.series.iter().filter(|it| !view.is_unsent(it.1)) {
+            let of_metric = groups.entry(name.metric()).or_default();
+            of_metric.entry(scrapes.target_of(series)).or_default().push((name, series));
+        }
+        let newest = view.series.values().filter_map(|it| it.stored.last()).map(|it| it.time).max();
+        Prover {
+            job,
+            sender,
+            view,
+            scrapes,
+            now,
+            groups,
+            strangers: Strangers::of(&view.strangers, sender),
+            stranger_scrapes: Strangers::of(&scrapes.strangers, sender),
+            newest_stored: newest.unwrap_or(i64::MIN),
+            evidence: BTreeMap::new(),
+            renamed: BTreeMap::new(),
+            brief: BTreeMap::new(),
+        }
+    }
+
+    /// Returns for each missing sample of a series why it must not be written, if it must not.
+    pub fn objections(
+        &mut self,
+        name: &'p Labels,
+        series: &'p Paired,
+        missing: &[Pick],
+    ) -> Vec<Option<Reason>> {
+        let (target, mut objections) = (self.scrapes.target_of(series), Vec::new());
+        for picks in series.by_hole(missing) {
+            let around = neighbours(&series.stored, picks[0].sample.time);
+            let hole = Hole {
+                name,
+                series,
+                target,
+                around,
+                span: hole_around(&series.stored, picks[0].sample.time),
+            };
+            let (of_hole, is_open) = (self.objection_to_hole(&hole), around.contains(&None));
+            let is_skipped = is_open && self.is_skipped(&hole);
+            for pick in picks {
+                objections.push(if self.may_still_come(&hole, pick) {
+                    Some(Reason::MayStillCome)
+                } else if of_hole.is_some() {
+                    of_hole
+                } else if self.has_failed_scrape(&hole, pick) {
+                    Some(Reason::FailedScrape)
+                } else if is_open {
+                    self.objection_to_open_hole(&hole, pick, is_skipped)
+                } else {
+                    None
+                });
+            }
+        }
+        objections
+    }
+
+    fn target(&self, hole: &Hole<'_>) -> Option<&'p Target> {
+        hole.target.map(|at| &self.scrapes.targets[at])
+    }
+
+    /// Returns whether the storage has another replica's `up` = 0 for the round of a scraped sample.
+    fn has_failed_scrape(&self, hole: &Hole<'_>, pick: &Pick) -> bool {
+        let time = pick.sample.time;
+        self.target(hole).is_some_and(|target| {
+            target
+                .scrape_near(time)
+                .is_some_and(|it| it.is_stored && !it.is_good && it.replica != Some(pick.replica))
+                && target.is_source_of(hole.series, &(time..time + 1))
+        })
+    }
+
+    /// A sender delivers each series in order, so only the end of a series can be in its backlog.
+    fn may_still_come(&self, hole: &Hole<'_>, pick: &Pick) -> bool {
+        let has_stored_up = self.target(hole).is_some_and(|it| !it.rounds.is_empty());
+        let newest = match self.scrapes.stored(pick.replica).last() {
+            Some(newest) if has_stored_up => *newest,
+            newest => newest.map_or(self.newest_stored, |it| self.newest_stored.max(*it)),
+        };
+        let time = pick.sample.time;
+        time > self.now - FRESH_MS || hole.around[1].is_none() && newest < time + DELAY_MAX_MS
+    }
+
+    fn objection_to_hole(&self, hole: &Hole<'_>) -> Option<Reason> {
+        let Hole { name, series, around, span, .. } = hole;
+        // A replica that has lost its disk, or that was not named, leaves samples without an owner too.
+        let is_of_other_sender = |stored: &&Sample| {
+            let round = series.interval().round_of(stored.time);
+            series.owner(stored).is_none()
+                && series.replicas().any(|it| {
+                    !within(&series.own[it], &round).is_empty()
+                        && self.is_promoted(hole, it, stored.time)
+                })
+        };
+        if series.is_shared() {
+            Some(Reason::SharedName)
+        } else if self.strangers.have_times_of(name, series, span) {
+            Some(Reason::OtherName)
+        } else if around.iter().flatten().any(is_of_other_sender) || self.is_shard_unclear(hole) {
+            Some(Reason::OtherSender)
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether the storage has a replica's own scrapes at a time.
+    fn is_promoted(&self, hole: &Hole<'_>, replica: usize, time: i64) -> bool {
+        match self.target(hole) {
+            Some(Target { up, .. }) => {
+                let near = within(&up.stored, &up.interval().round_of(time));
+                !near.is_empty() && near.iter().all(|it| up.owner(it) == Some(replica))
+            }
+            None => self.scrapes.is_delivering(replica, &(time - hole.series.interval().0..time)),
+        }
+    }
+
+    /// Returns whether several shards record a rule under one name, and nothing shows whose result is stored.
+    fn is_shard_unclear(&self, Hole { series, target, around, .. }: &Hole<'_>) -> bool {
+        target.is_none()
+            && series
+                .replicas()
+                .any(|one| series.replicas().any(|other| !self.scrapes.are_peers(one, other)))
+            && around.iter().flatten().all(|it| series.owner(it).is_none())
+    }
+
+    /// Returns whether the storage has several scrapes of a series' target that lack it, although
+    /// their replica has it. A single one may be torn.
+    fn is_skipped(&self, hole: &Hole<'_>) -> bool {
+        let Some(target) = self.target(hole) else { return false };
+        let has_it = |scrape: &&Scrape| {
+            let round = scrape.time - target.up.interval().0 / 2..scrape.time + 1;
+            let has = |own: &Vec<Sample>| !within(own, &round).is_empty();
+            scrape
+                .replica
+                .map_or_else(|| hole.series.own.iter().any(has), |it| has(&hole.series.own[it]))
+        };
+        let stored = target.rounds.iter().filter(|it| it.is_stored && hole.span.contains(&it.time));
+        stored.filter(has_it).count() > 1
+    }
+
+    /// Judges a sample of a series that the storage lacks on one side of the hole, or on both.
+    fn objection_to_open_hole(
+        &mut self,
+        hole: &Hole<'p>,
+        pick: &Pick,
+        is_skipped: bool,
+    ) -> Option<Reason> {
+        let (time, target) = (pick.sample.time, self.target(hole));
+        if hole.target.is_some_and(|it| self.is_renamed(it, time)) {
+            return Some(Reason::OtherName);
+        } else if !hole.series.rivals.is_empty() {
+            return Some(Reason::EntriesDiffer);
+        }
+        let edges = Edges::of(hole.series, self.scrapes, hole.target, pick);
+        let sides = edges.iter().flat_map(|it| [Side::Before, Side::After].map(|side| (it, side)));
+        let evidence = sides
+            .map(|(edges, side)| self.evidence(hole.name.metric(), hole.target, edges, side))
+            .max();
+        let is_scrape_missing = match target.filter(|it| !it.rounds.is_empty()) {
+            Some(Target { up, .. }) => up.interval().is_free(&up.stored, time),
+            None => edges.is_some() || self.scrapes.stored(pick.replica).is_empty(),
+        };
+        // Before its first stored scrape, a sender may have had other external labels.
+        let is_sender_stored = !self.sender.is_unknown
+            && self.scrapes.stored(pick.replica).first().is_none_or(|it| *it < time)
+            && (!self.scrapes.stored(pick.replica).is_empty()
+                || target.is_none_or(|it| it.rounds.is_empty()));
+        // An earlier run has filled `up`, so a stored scrape is no reason to doubt a metric that the user names.
+        let is_ordered = self.job.new_series.is_some()
+            && self.job.selection.equalities().metric() == hole.series.origins[0].labels.metric();
+        match evidence.unwrap_or(Evidence::None) {
+            Evidence::Renamed => Some(Reason::OtherName),
+            _ if is_ordered && is_sender_stored && self.is_brief(hole.name.metric()) => None,
+            _ if is_skipped => Some(Reason::Unstored),
+            Evidence::Agrees if self.has_earlier_edge(hole, pick, edges.as_ref()) => None,
+            Evidence::Agrees | Evidence::None
+                if is_scrape_missing
+                    && is_sender_stored
+                    && self.has_lived_in_hole(hole.series, time) =>
+            {
+                self.job.new_series.is_none().then_some(Reason::NewSeries)
+            }
+            Evidence::Agrees | Evidence::None | Evidence::Unstored => Some(Reason::Unstored),
+        }
+    }
+
+    /// Returns whether a replica still has its scrapes from before a hole. Else its silence about a series says nothing.
+    fn has_earlier_edge(&self, hole: &Hole<'_>, pick: &Pick, edges: Option<&Edges>) -> bool {
+        let mut peers =
+            (0..hole.series.own.len()).filter(|it| self.scrapes.are_peers(*it, pick.replica));
+        hole.around[0].is_some()
+            || edges.is_some_and(|edges| {
+                let time = edges.hole.start - edges.interval.0;
+                peers.any(|it| self.scrapes.is_running(it, time, edges.interval))
+            })
+    }
+
+    /// Returns whether the storage has a target's `up` under another name, within its hole around a time.
+    fn is_renamed(&mut self, target: usize, time: i64) -> bool {
+        let Target { name, up, .. } = &self.scrapes.targets[target];
+        let hole = hole_around(&up.stored, time);
+        *self
+            .renamed
+            .entry((target, hole.start))
+            .or_insert_with(|| self.stranger_scrapes.have_times_of(name, up, &hole))
+    }
+
+    /// Returns whether a series has lived only while the storage lacked it: each of its ends is
+    /// stored, or lies within what was read and while its replica was running.
+    fn has_lived_in_hole(&self, series: &Paired, time: i64) -> bool {
+        let (interval, [before, after]) = (series.interval(), neighbours(&series.stored, time));
+        let has_begun = |replica: usize| {
+            let earlier = series.own[replica][0].time - interval.0;
+            earlier > self.view.read.start && self.scrapes.is_running(replica, earlier, interval)
+        };
+        let end = self.view.read.end - DELAY_MAX_MS - 2 * interval.0..i64::MAX;
+        let has_ended = |replica: usize| within(&series.own[replica], &end).is_empty();
+        (before.is_some() || series.replicas().all(has_begun))
+            && (after.is_some() || series.replicas().all(has_ended))
+    }
+
+    /// Returns whether each series of a metric that the storage lacks has ended, and has lived only in its hole.
+    fn is_brief(&mut self, metric: &'p str) -> bool {
+        let is_brief = |series: &Paired| {
+            series.uncovered(&self.view.near).max().is_none_or(|time| {
+                // The single sample that a run writes first may be this series' last.
+                within(&series.stored, &(time..i64::MAX)).len() <= 1
+                    && self.has_lived_in_hole(series, time)
+            })
+        };
+        let is_brief = self
+            .brief
+            .get(metric)
+            .copied()
+            .unwrap_or_else(|| self.groups[metric].values().flatten().all(|it| is_brief(it.1)));
+        self.brief.insert(metric, is_brief);
+        is_brief
+    }
+
+    fn evidence(
+        &mut self,
+        metric: &'p str,
+        target: Option<usize>,
+        edges: &Edges,
+        side: Side,
+    ) -> Evidence {
+        let edge = if side == Side::Before { edges.hole.start } else { edges.hole.end };
+        for scope in [Some(target), None] {
+            let key = (scope, metric, side, edge, edges.interval);
+            let evidence = self.evidence.get(&key).copied().unwrap_or_else(|| {
+                let span = edges.span(side, 0..5);
+                let is_in_scope = |other: &Option<usize>| match (scope, other) {
+                    (Some(target), _) => target == *other,
+                    // A target whose own scrapes are missing there says nothing.
+                    (None, Some(at)) => {
+                        !within(&self.scrapes.targets[*at].up.stored, &span).is_empty()
+                    }
+                    (None, None) => true,
+                };
+                let targets = &self.groups[metric];
+                let targets = match scope {
+                    Some(target) => targets.range(target..=target),
+                    None => targets.range(..),
+                };
+                let all = targets.filter(|it| is_in_scope(it.0)).flat_map(|it| it.1);
+                all.map(|it| self.evidence_of(it.0, it.1, edges, side))
+                    .max()
+                    .unwrap_or(Evidence::None)
+            });
+            self.evidence.insert(key, evidence);
+            if evidence != Evidence::None {
+                return evidence;
+            }
+        }
+        Evidence::None
+    }
+
+    /// The scrape next to the hole may be torn, so only the one behind it can speak against a series.
+    fn evidence_of(&self, name: &Labels, series: &Paired, edges: &Edges, side: Side) -> Evidence {
+        let edges = &Edges { interval: edges.interval.max(series.interval()), ..edges.clone() };
+        let (span, second_round) = (edges.span(side, 0..5), edges.span(side, 1..3));
+        let has = |replica: usize| !within(&series.own[replica], &second_round).is_empty();
+        let middle = second_round.start.midpoint(second_round.end);
+        let is_expected_of = |one: usize| {
+            let lacks_it = |other: usize| {
+                !has(other)
+                    && self.scrapes.are_peers(one, other)
+                    && self.scrapes.is_running(other, middle, edges.interval)
+            };
+            has(one) && !(0..series.own.len()).any(lacks_it)
+        };
+        if !within(&series.stored, &span).is_empty() {
+            Evidence::Agrees
+        } else if self.strangers.have_times_of(name, series, &span) {
+            Evidence::Renamed
+        } else if (0..series.own.len()).any(is_expected_of) {
+            Evidence::Unstored
+        } else {
+            Evidence::None
+        }
+    }
+}
+
+/// Returns the times between the stored samples around a time.
+fn hole_around(stored: &[Sample], time: i64) -> Range<i64> {
+    let [before, after] = neighbours(stored, time);
+    before.map_or(i64::MIN, |it| it.time + 1)..after.map_or(i64::MAX, |it| it.time)
+}
+
+impl<'s> Strangers<'s> {
+    fn of(all: &'s BTreeMap<Labels, Vec<Sample>>, sender: &'s Sender) -> Strangers<'s> {
+        let mut strangers =
+            Strangers { by_time: BTreeMap::new(), by_target: BTreeMap::new(), sender };
+        for (labels, samples) in all {
+            let of_metric = strangers.by_time.entry(labels.metric()).or_default();
+            for sample in samples {
+                let known = of_metric.entry(sample.time).or_default();
+                if known.last().is_none_or(|it| address(it) != address(labels)) {
+                    known.push(labels);
+                }
+            }
+            if labels.has(INSTANCE) && sender.has_identity(labels) {
+                strangers
+                    .by_target
+                    .entry(address(labels))
+                    .or_default()
+                    .extend(samples.iter().map(|it| it.time));
+            }
+        }
+        strangers.by_target.values_mut().for_each(|it| it.sort_unstable());
+        strangers
+    }
+
+    /// Returns whether a stranger of the same metric and target has the time of one of a series' samples.
+    fn have_times_of(&self, name: &Labels, series: &Paired, span: &Range<i64>) -> bool {
+        let Some(by_time) = self.by_time.get(name.metric()) else { return false };
+        // The rule of that time may have changed the instance too.
+        let is_related = |stranger: &&Labels| {
+            ["", name.value(INSTANCE)].contains(&stranger.value(INSTANCE))
+                || self.sender.has_identity(stranger)
+                    && (!name.has(INSTANCE) || stranger.value(JOB) == name.value(JOB))
+        };
+        series.own.iter().map(|it| within(it, span)).any(|own| {
+            let life = own.first().zip(own.last()).map_or(0..0, |it| it.0.time..it.1.time);
+            own.iter().filter_map(|it| by_time.get(&it.time)).flatten().any(is_related)
+                // The stored replica may have lost those scrapes since.
+                || self.by_target.get(&address(name)).is_some_and(|it| has_time_within(it, &life))
+        })
+    }
+}
+
+fn address(labels: &Labels) -> [&str; 3] {
+    [NAME, JOB, INSTANCE].map(|it| labels.value(it))
+}

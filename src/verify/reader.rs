@@ -1,0 +1,361 @@
+//! Reads one part of a sender's series for one window, and as much around it as its holes need.
+//!
+//! Intact series cost one query to each server. Only for series with empty rounds does the reader
+//! go further: wide enough to see their interval, to the edges of their hole, and then in short
+//! probes at doubling distances. So a hole of 30 hours costs no query of 30 hours.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::absence::is_rule_like;
+use super::holes;
+use super::job::Job;
+use super::parts::Part;
+use super::proof::{DELAY_MAX_MS, Edges};
+use super::rounds::Interval;
+use super::scrapes::Scrapes;
+use super::selector::{Matcher, Selector};
+use super::senders::Sender;
+use super::series::{INSTANCE, JOB, Labels, MINUTE_MS, NAME, Series, UP, has_time_within, within};
+use super::servers::{AnswerSize, Failure, Server, Servers};
+use super::view::{Paired, View};
+
+/// Samples are read this far beyond both ends of a window, to show that the senders have gone on.
+const MARGIN_MS: i64 = DELAY_MAX_MS + MINUTE_MS;
+/// The margins for a series whose few samples don't show its interval. The last suffices for an hour.
+const WIDER_MARGINS_MS: [i64; 2] = [25 * MINUTE_MS, 150 * MINUTE_MS];
+const PROBE_MS: i64 = 5 * MINUTE_MS;
+/// The distance of the probes doubles so often, to three weeks.
+const PROBES: u32 = 13;
+/// A query that no label can split is split by time, down to this.
+const SLICE_MS_MIN: i64 = MINUTE_MS;
+/// Bounds the memory for such a query to some 500 MB.
+const SLICED_SAMPLES_MAX: usize = 16 << 20;
+
+pub struct Reader<'r> {
+    pub job: &'r Job,
+    pub sender: &'r Sender,
+    pub window: Range<i64>,
+    pub now: i64,
+    /// `None` while the sender's `up` is read to make them.
+    pub scrapes: Option<&'r Scrapes>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Earlier,
+    Later,
+}
+
+impl Reader<'_> {
+    pub fn read(&self, part: &Part, servers: &mut dyn Servers) -> Result<View, Failure> {
+        let near = self.with_margin(MARGIN_MS);
+        let mut view = View { near: near.clone(), read: near.clone(), ..View::default() };
+        self.add(&mut view, part, &part.selector, &near, servers)?;
+        self.widen(&mut view, part, servers)?;
+        self.add_edges(&mut view, part, servers)?;
+        self.probe(&mut view, part, Direction::Earlier, servers)?;
+        self.probe(&mut view, part, Direction::Later, servers)?;
+        Ok(view)
+    }
+
+    /// Returns the selector by which the storage is asked for what `own` selects on the replicas.
+    pub fn storage_selector(&self, view: &View, own: &Selector) -> Selector {
+        let selector = view.storage_selector(own).and(self.job.storage_match.0.iter().cloned());
+        if self.looks_at_other_senders() {
+            selector
+        } else {
+            selector.and(view.sender_matchers(self.sender))
+        }
+    }
+
+    /// `--new-series` needs no stored series beside a hole. It must see scrapes that are stored under former external labels.
+    fn looks_at_other_senders(&self) -> bool {
+        self.scrapes.is_none() && self.job.new_series.is_some()
+    }
+
+    fn with_margin(&self, margin: i64) -> Range<i64> {
+        self.window.start - margin..(self.window.end + margin).min(self.now)
+    }
+
+    fn add(
+        &self,
+        view: &mut View,
+        part: &Part,
+        selector: &Selector,
+        span: &Range<i64>,
+        servers: &mut dyn Servers,
+    ) -> Result<(), Failure> {
+        let span = &(span.start..span.end.min(self.now));
+        if span.is_empty() {
+            return Ok(());
+        }
+        for (replica, (place, _)) in self.sender.replicas.iter().enumerate() {
+            let answer = samples(servers, Server::Replica(*place), selector, span, part.size)?;
+            view.add_own(self.sender, self.job, replica, answer);
+        }
+        let answer = samples(
+            servers,
+            Server::Storage,
+            &self.storage_selector(view, selector),
+            span,
+            part.size,
+        )?;
+        view.add_stored(self.sender, self.job, answer, |it| {
+            self.sender.has_identity(it) || self.looks_at_other_senders()
+        });
+        view.read = view.read.start.min(span.start)..view.read.end.max(span.end);
+        Ok(())
+    }
+
+    /// Narrows a part to about these series, by those of some labels that no rule changes.
+    fn narrowed(&self, part: &Part, series: &[&Paired], labels: &[&str]) -> Selector {
+        let origins = || series.iter().flat_map(|it| &it.origins);
+        let mut names = Vec::from_iter(origins().flat_map(|it| it.labels.iter()).map(|it| it.0));
+        names.sort_unstable();
+        names.dedup();
+        let names = Vec::from_iter(names.into_iter().map(str::to_owned));
+        let kept = labels
+            .iter()
+            .filter(|label| self.sender.replicas.iter().all(|it| it.1.keeps(label, &names)));
+        part.selector.and(
+            kept.filter_map(|label| {
+                Matcher::one_of(label, origins().map(|it| it.labels.value(label)))
+            }),
+        )
+    }
+
+    /// Reads on until each series with an empty round has its interval, and two rounds on each side of the window.
+    fn widen(
+        &self,
+        view: &mut View,
+        part: &Part,
+        servers: &mut dyn Servers,
+    ) -> Result<(), Failure> {
+        let mut margin = MARGIN_MS;
+        loop {
+            self.settle_intervals(view, margin);
+            let next = WIDER_MARGINS_MS.into_iter().find(|it| *it > margin);
+            let needed = |series: &Paired| match series.interval {
+                Some(Interval(interval)) => {
+                    series.uncovered(&self.window).next().map(|_| 2 * interval)
+                }
+                None => next.filter(|_| self.may_have_hole(view, series)),
+            };
+            let needs = view.series.values().filter_map(|it| Some((it, needed(it)?)));
+            let (series, margins): (Vec<_>, Vec<_>) = needs.filter(|it| it.1 > margin).unzip();
+            let Some(wider) = margins.into_iter().max() else { break };
+            let (selector, near) =
+                (self.narrowed(part, &series, &[NAME, JOB, INSTANCE]), self.with_margin(wider));
+            for span in [near.start..view.near.start, view.near.end..near.end] {
+                self.add(view, part, &selector, &span, servers)?;
+            }
+            (view.near, margin) = (near, wider);
+        }
+        for series in view.series.values_mut().chain(view.dropped.values_mut()) {
+            series.interval = series
+                .interval
+                .or_else(|| series.likely_interval(self.sender).map(|it| it.0))
+                .or_else(|| Interval::of(series.stored.iter().map(|it| it.time)));
+        }
+        Ok(())
+    }
+
+    fn may_have_hole(&self, view: &View, series: &Paired) -> bool {
+        match self.scrapes {
+            _ if view.is_unsent(series) => false,
+            Some(scrapes) => {
+                !holes::find(series, scrapes, &view.near, &self.window).missing.is_empty()
+            }
+            None => series.uncovered(&self.window).next().is_some(),
+        }
+    }
+
+    /// A series has the interval of its scrapes, or else its own, or else that of series like it.
+    fn settle_intervals(&self, view: &mut View, margin: i64) {
+        let is_wide = margin >= WIDER_MARGINS_MS[0];
+        // One job can have targets with different intervals, and one rule's name several groups.
+        let kind = |series: &Paired| {
+            let labels = &series.origins[0].labels;
+            let instance = match labels.metric() {
+                UP if is_wide => "",
+                metric if metric == UP || is_rule_like(metric) || !labels.has(INSTANCE) => {
+                    return None;
+                }
+                _ => labels.value(INSTANCE),
+            };
+            Some([labels.metric(), labels.value(JOB), instance].map(str::to_owned))
+        };
+        let mut has_unknown = false;
+        for series in view.series.values_mut().filter(|it| it.interval.is_none()) {
+            let target = self.scrapes.and_then(|it| Some(&it.targets[it.target_of(series)?]));
+            let scraped = target.filter(|it| it.is_source_of(series, &self.window));
+            series.interval =
+                scraped.and_then(|it| it.up.interval).or_else(|| series.own_interval(self.sender));
+            has_unknown |= series.interval.is_none();
+        }
+        let mut longest = BTreeMap::new();
+        for series in view.series.values().filter(|_| has_unknown) {
+            if let Some((kind, interval)) = kind(series).zip(series.interval) {
+                let known = longest.entry(kind).or_insert(interval);
+                *known = interval.max(*known);
+            }
+        }
+        for series in view.series.values_mut().filter(|it| it.interval.is_none()) {
+            let of_kind = kind(series).and_then(|it| longest.get(&it).copied());
+            series.interval = of_kind
+                .and_then(|it| series.likely_interval(self.sender).map(|it| it.0).max(Some(it)));
+        }
+    }
+
+    /// Reads the scrapes beside each hole that a series does not span.
+    fn add_edges(
+        &self,
+        view: &mut View,
+        part: &Part,
+        servers: &mut dyn Servers,
+    ) -> Result<(), Failure> {
+        let Some(scrapes) = self.scrapes else { return Ok(()) };
+        let (mut spans, mut open) = (Vec::new(), Vec::new());
+        for series in view.series.values().filter(|it| !view.is_unsent(it)) {
+            let is_open = |time: &i64| {
+                [Direction::Earlier, Direction::Later].iter().any(|it| it.is_open(series, *time))
+            };
+            if !series.uncovered(&self.window).any(|it| is_open(&it)) {
+                continue;
+            }
+            let (missing, target) = (
+                holes::find(series, scrapes, &view.near, &self.window).missing,
+                scrapes.target_of(series),
+            );
+            let mut edges = Vec::from_iter(
+                missing.iter().filter_map(|it| Edges::of(series, scrapes, target, it)),
+            );
+            edges.dedup();
+            spans.extend(edges.iter().flat_map(Edges::spans));
+            open.extend((!edges.is_empty()).then_some(series));
+        }
+        // Only the first margin has been read for all series of a metric.
+        let read = self.with_margin(MARGIN_MS);
+        spans.retain(|it| it.start < read.start || it.end.min(self.now) > read.end);
+        spans.sort_by_key(|it| it.start);
+        spans.dedup_by(|next, last| {
+            let is_close = next.start <= last.end + PROBE_MS;
+            last.end = if is_close { last.end.max(next.end) } else { last.end };
+            is_close
+        });
+        let selector = self.narrowed(part, &open, &[NAME]);
+        for span in spans {
+            self.add(view, part, &selector, &(span.start..span.end.min(read.start)), servers)?;
+            self.add(view, part, &selector, &(span.start.max(read.end)..span.end), servers)?;
+        }
+        Ok(())
+    }
+
+    /// Looks for stored samples of the series that have none on one side of an empty round. It
+    /// gives a series up where the sender's data is stored, and the replicas lack the series too.
+    fn probe(
+        &self,
+        view: &mut View,
+        part: &Part,
+        direction: Direction,
+        servers: &mut dyn Servers,
+    ) -> Result<(), Failure> {
+        let is_open = |series: &Paired| {
+            series.uncovered(&self.window).any(|it| direction.is_open(series, it))
+        };
+        let open = view.series.iter().filter(|it| is_open(it.1) && self.may_have_hole(view, it.1));
+        let mut open = Vec::from_iter(open.map(|it| it.0.clone()));
+        let mut last = match direction {
+            Direction::Earlier => view.near.start..self.window.start,
+            Direction::Later => self.window.end..view.near.end,
+        };
+        for distance in (0..PROBES).map(|it| PROBE_MS << it) {
+            let is_stored = Vec::from_iter(
+                (0..self.sender.replicas.len()).map(|it| self.is_stored(view, it, &last)),
+            );
+            open.retain(|name| {
+                let series = &view.series[name];
+                let mut replicas = series.own.iter().zip(&is_stored).filter(|it| !it.0.is_empty());
+                is_open(series)
+                    && replicas.any(|(own, is_stored)| !is_stored || !within(own, &last).is_empty())
+            });
+            let series = Vec::from_iter(open.iter().map(|it| &view.series[it]));
+            let Some(interval) =
+                series.iter().map(|it| it.interval()).max().filter(|_| last.end < self.now)
+            else {
+                break;
+            };
+            let length = PROBE_MS.max(2 * interval.0);
+            let span = match direction {
+                Direction::Earlier => {
+                    view.near.start - distance + PROBE_MS - length
+                        ..view.near.start - distance + PROBE_MS
+                }
+                Direction::Later => {
+                    let end = (view.near.end + distance - PROBE_MS + length).min(self.now);
+                    end - length..end
+                }
+            };
+            // All of `up` is read, since any target's scrape marks the edge of an outage.
+            let selector = self
+                .scrapes
+                .map_or_else(|| part.selector.clone(), |_| self.narrowed(part, &series, &[NAME]));
+            self.add(view, part, &selector, &span, servers)?;
+            last = span;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the storage has anything of a replica's targets within a span.
+    fn is_stored(&self, view: &View, replica: usize, span: &Range<i64>) -> bool {
+        self.scrapes.is_some_and(|it| has_time_within(it.stored(replica), span))
+            || view
+                .series
+                .values()
+                .any(|it| !it.own[replica].is_empty() && !within(&it.stored, span).is_empty())
+    }
+}
+
+impl Direction {
+    /// Returns whether a series has no stored sample on this side of a time.
+    fn is_open(self, series: &Paired, time: i64) -> bool {
+        match self {
+            Direction::Earlier => series.stored.first().is_none_or(|it| it.time > time),
+            Direction::Later => series.stored.last().is_none_or(|it| it.time < time),
+        }
+    }
+}
+
+/// Asks for samples. The query of a part that no label can split is split by time if it must be.
+pub fn samples(
+    servers: &mut dyn Servers,
+    server: Server,
+    selector: &Selector,
+    span: &Range<i64>,
+    size: AnswerSize,
+) -> Result<Vec<Series>, Failure> {
+    match servers.samples(server, selector, span, size) {
+        Err(Failure::TooLarge(message))
+            if size == AnswerSize::Largest && span.end - span.start > SLICE_MS_MIN =>
+        {
+            let (middle, mut all) =
+                (span.start.midpoint(span.end), BTreeMap::<Labels, Series>::new());
+            for half in [span.start..middle, middle..span.end] {
+                for Series { labels, samples, histograms } in
+                    samples(servers, server, selector, &half, size)?
+                {
+                    let series =
+                        all.entry(labels.clone()).or_insert(Series { labels, ..Series::default() });
+                    series.samples.extend(samples);
+                    series.histograms.extend(histograms);
+                }
+                if all.values().map(|it| it.samples.len()).sum::<usize>() > SLICED_SAMPLES_MAX {
+                    return Err(Failure::TooLarge(message));
+                }
+            }
+            Ok(all.into_values().collect())
+        }
+        answer => answer,
+    }
+}

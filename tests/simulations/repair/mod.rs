@@ -1,0 +1,209 @@
+//! `verify` and `repair` between random senders and a storage with random holes.
+//!
+//! A world has clusters and shards, rules that drop and rename and that change meanwhile, targets
+//! that come and go, intervals from 5 s to 10 m, and replicas that were paused or have lost their
+//! disk. Its storage may add a label, show writes late, and limit its answers. A first run may be
+//! killed, and a replica may fail during one. No seed may break these:
+//!
+//! * each written sample is one that its sender would have sent, under that name (`judge.rs` has one allowance);
+//! * no round is doubled, no scrape is torn, and no counter jumps;
+//! * a second run writes nothing;
+//! * exit code 0 means that no hole is left.
+//!
+//! `REPAIR_SEED=7`, or `REPAIR_FROM` and `REPAIR_SEEDS`, choose the seeds. `REPAIR_TRACE=1` prints the reports.
+
+mod judge;
+mod rules;
+mod servers;
+mod world;
+
+use highlander::verify::job::{Entry, Job, Mode, Replica, ReplicaConfig};
+use highlander::verify::report::Report;
+use highlander::verify::run::run;
+use highlander::verify::selector::Selector;
+use highlander::verify::series::Labels;
+use highlander::verify::servers::Servers as _;
+
+use self::judge::Judge;
+use self::rules::{Effect, Place};
+use self::servers::Simulated;
+use self::world::{MINUTE, NOW, World, time};
+use crate::dice::Dice;
+use crate::seeds::Seeds;
+
+const SEEDS: Seeds = Seeds { prefix: "REPAIR", module: "repair" };
+
+/// The rounds that one seed has lost, and those that stayed empty.
+struct Closed {
+    is_known: bool,
+    holes: usize,
+    left: usize,
+    written: usize,
+    by_shown_rules: u64,
+}
+
+fn job_of(world: &World, dice: &mut Dice) -> Job {
+    if is_traced() {
+        println!("{:?}", world.rules);
+        world.pairs.iter().for_each(|it| println!("{it:?}"));
+    }
+    let rules_at = |place| {
+        let rules = world.rules.iter().filter(|it| it.place == place && it.in_force.contains(&NOW));
+        Vec::from_iter(rules.map(|it| it.effect.rule()))
+    };
+    let replica = |place: usize| {
+        let external_labels =
+            world.pairs[place / 2].external.clone().with("pod", &format!("prometheus-{place}"));
+        let entries = vec![Entry { rules: rules_at(Place::Sender), ..Entry::default() }];
+        Replica {
+            name: format!("replica {place}"),
+            config: Some(ReplicaConfig { external_labels, entries }),
+        }
+    };
+    let selection =
+        dice.one_of(&["{}", "{}", "{}", "{}", "{job='job0'}", "work_total", "{__name__=~'.*s.*'}"]);
+    Job {
+        mode: Mode::Repair,
+        span: time(dice, 25..60)..time(dice, 100..140),
+        selection: Selector::parse(selection).expect("it is good"),
+        replicas: (0..2 * world.pairs.len()).map(replica).collect(),
+        replica_labels: Vec::from_iter(dice.chance(50).then(|| "pod".into())),
+        endpoint_rules: rules_at(Place::Endpoint),
+        new_series: dice.chance(25).then(Labels::default),
+        ..Job::default()
+    }
+}
+
+fn is_traced() -> bool {
+    std::env::var_os("REPAIR_TRACE").is_some()
+}
+
+fn traced(job: &Job, servers: &mut Simulated) -> Report {
+    let report = run(job, Vec::new(), servers);
+    if is_traced() {
+        println!("{:?} {:?}\n{}", job.mode, report.error(job), report.text(job));
+    }
+    report
+}
+
+fn repair(seed: u64) -> Result<Closed, String> {
+    let dice = &mut Dice::new(seed);
+    let mut world = World::new(dice);
+    world.add_holes(dice);
+    let (job, mut servers) = (job_of(&world, dice), Simulated::of(&world));
+    servers.added = Labels::from_iter(dice.chance(30).then_some(("tenant_id", "default-tenant")));
+    servers.delay = dice.one_of(&[0, 2_000, 10_000]);
+    servers.answer_series_max = dice.one_of(&[15, 40, usize::MAX, usize::MAX]);
+    servers.failing = dice.chance(10).then(|| (dice.between(0, 1) as usize, dice.between(0, 100)));
+    if is_traced() {
+        println!("{:?} {:?}", job.new_series, servers.failing);
+    }
+    if dice.chance(30) {
+        servers.samples_left = Some(dice.between(1, 2000) as usize);
+        traced(&job, &mut servers);
+        servers.samples_left = None;
+    }
+    let report = traced(&job, &mut servers);
+    if report.tally.not_shown.count > 0 {
+        return Err("the run has not seen its own writes".into());
+    }
+    let judge = Judge::of(&world, &servers.written)?;
+    let has_all_replicas =
+        servers.failing.is_none() && world.pairs.iter().all(|it| it.kept_from == [i64::MIN; 2]);
+    judge.check_writes(has_all_replicas)?;
+    let left = judge.holes(&job);
+    if let Some((series, time)) = left.first().filter(|_| report.is_ok(&job)) {
+        return Err(format!("exit 0, and {} of pair {} lacks {time}", series.labels, series.pair));
+    }
+    let written = servers.written.len();
+    if servers.failing.is_none() {
+        servers.sleep(MINUTE);
+        traced(&job, &mut servers);
+        if let Some((name, sample)) = servers.written.get(written) {
+            return Err(format!("a second run writes {name} {sample:?}"));
+        }
+    }
+    let holes = Judge::of(&world, &[])?.holes(&job).len();
+    Ok(Closed {
+        is_known: world.is_known(),
+        holes,
+        left: left.len(),
+        written,
+        by_shown_rules: judge.by_shown_rules,
+    })
+}
+
+#[test]
+fn repair_writes_only_what_a_sender_would_have_sent_and_closes_most_holes() {
+    let all = SEEDS.assert_all_hold(6000, repair);
+    let share = |is_known: bool| {
+        let worlds = || all.iter().filter(move |it| it.is_known == is_known);
+        let (holes, left): (usize, usize) =
+            (worlds().map(|it| it.holes).sum(), worlds().map(|it| it.left).sum());
+        println!(
+            "rules known: {is_known}. {} worlds lack {holes} rounds, and {left} after a repair",
+            worlds().count()
+        );
+        1.0 - left as f64 / holes.max(1) as f64
+    };
+    let (written, allowed): (usize, u64) =
+        (all.iter().map(|it| it.written).sum(), all.iter().map(|it| it.by_shown_rules).sum());
+    println!("{written} samples written, {allowed} of them under rules that left no trace");
+    let shares = [share(true), share(false)];
+    assert!(
+        all.len() < 40 || shares[0] > 0.9 && shares[1] > 0.6,
+        "only {shares:?} of the holes are closed"
+    );
+}
+
+#[test]
+fn verify_finds_nothing_in_a_storage_without_holes_and_repair_writes_nothing() {
+    SEEDS.assert_all_hold(2000, |seed| {
+        let dice = &mut Dice::new(seed);
+        let world = World::new(dice);
+        let (job, mut servers) =
+            (Job { new_series: None, ..job_of(&world, dice) }, Simulated::of(&world));
+        traced(&job, &mut servers);
+        // Where a replica has been away, nothing shows that Highlander has left these two out on purpose.
+        Judge::of(&world, &servers.written)?.check_writes(false)?;
+        if let Some((name, sample)) = servers
+            .written
+            .iter()
+            .find(|it| !["own_requests_total", "container_load"].contains(&it.0.metric()))
+        {
+            return Err(format!("it writes {name} {sample:?}"));
+        }
+        let (job, is_plain) = (
+            Job { mode: Mode::Verify, ..job },
+            world.pairs.iter().all(|it| it.kept_from == [i64::MIN; 2]),
+        );
+        let report = traced(&job, &mut servers);
+        let is_plain = is_plain
+            && world.is_known()
+            && world.rules.iter().all(|it| it.effect != Effect::DropId);
+        // A filled sample with a timestamp of its own can lie close to a stored one.
+        let is_doubled =
+            report.tally.doubled.examples.iter().any(|it| it.0.metric() != "container_load");
+        if is_plain && (report.tally.missing.count + report.tally.foreign.count > 0 || is_doubled) {
+            Err(report.text(&job))
+        } else {
+            Ok(())
+        }
+    });
+}
+
+#[test]
+fn a_run_whose_first_write_does_not_show_stops_after_that_sample() {
+    let written = SEEDS.assert_all_hold(1000, |seed| {
+        let dice = &mut Dice::new(seed);
+        let mut world = World::new(dice);
+        world.add_holes(dice);
+        let (job, mut servers) = (job_of(&world, dice), Simulated::of(&world));
+        servers.is_black_hole = true;
+        match (traced(&job, &mut servers).is_ok(&job), servers.written.len()) {
+            (_, 0) | (false, 1) => Ok(servers.written.len()),
+            (is_ok, written) => Err(format!("it wrote {written} samples, and is ok: {is_ok}")),
+        }
+    });
+    assert!(written.len() < 5 || written.contains(&1));
+}

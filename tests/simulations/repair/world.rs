@@ -1,0 +1,335 @@
+//! Random senders, what each replica has scraped, and what Highlander has stored of it.
+
+use std::ops::Range;
+
+use highlander::verify::series::{Labels, Sample};
+
+use super::rules::{Effect, Place, Relabelling};
+use crate::dice::Dice;
+
+pub const MINUTE: i64 = 60_000;
+pub const START: i64 = 1_800_000_000_000;
+pub const NOW: i64 = START + 160 * MINUTE;
+const ALWAYS: Range<i64> = i64::MIN..i64::MAX;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Up,
+    Scraped,
+    /// Each replica counts it for itself.
+    OwnCounter,
+    OwnTimestamps,
+    RuleResult,
+}
+
+/// Two replicas with the same targets.
+#[derive(Clone, Debug)]
+pub struct Pair {
+    /// Without the replica label.
+    pub external: Labels,
+    /// The time until which `cluster` had another value.
+    pub renamed_at: i64,
+    /// The second replica is promoted in this time.
+    pub failover: Range<i64>,
+    pub pauses: [Range<i64>; 2],
+    /// A replica has lost its samples from before this time.
+    pub kept_from: [i64; 2],
+}
+
+/// One series of a pair.
+#[derive(Clone, Debug)]
+pub struct Truth {
+    pub pair: usize,
+    /// The place of its target's `up` among all series.
+    pub up: Option<usize>,
+    pub kind: Kind,
+    pub labels: Labels,
+    pub interval: i64,
+    pub own: [Vec<Sample>; 2],
+    /// What Highlander has sent on, each with its replica, and whether the storage has kept it.
+    pub sent: Vec<(Sample, usize, bool)>,
+}
+
+#[derive(Clone, Debug)]
+pub struct World {
+    pub pairs: Vec<Pair>,
+    pub series: Vec<Truth>,
+    pub rules: Vec<Relabelling>,
+}
+
+/// The scrapes of one replica, with whether each was good.
+type Scrapes = Vec<(i64, bool)>;
+
+pub fn time(dice: &mut Dice, minutes: Range<i64>) -> i64 {
+    START + dice.between((minutes.start * MINUTE) as u64, (minutes.end * MINUTE) as u64) as i64
+}
+
+/// Returns a span that lasts from seconds to an hour.
+fn span(dice: &mut Dice) -> Range<i64> {
+    let (start, longest) = (time(dice, 30..110), dice.one_of(&[1, 5, 20, 60]) * MINUTE);
+    start..(start + dice.between(10_000, longest as u64) as i64).min(NOW - 25 * MINUTE)
+}
+
+fn maybe_span(dice: &mut Dice, percent: u64) -> Range<i64> {
+    if dice.chance(percent) { span(dice) } else { 0..0 }
+}
+
+fn life(dice: &mut Dice) -> Range<i64> {
+    match dice.between(0, 2) {
+        0 => time(dice, 30..130)..i64::MAX,
+        1 => i64::MIN..time(dice, 30..130),
+        _ => span(dice),
+    }
+}
+
+fn labels(text: &str) -> Labels {
+    text.split(' ').filter_map(|it| it.split_once('=')).collect()
+}
+
+impl World {
+    pub fn new(dice: &mut Dice) -> World {
+        let mut world = World { pairs: Vec::new(), series: Vec::new(), rules: Vec::new() };
+        for effect in Effect::ALL.into_iter().filter(|_| dice.chance(25)).collect::<Vec<_>>() {
+            let change = time(dice, 20..140);
+            let in_force = [ALWAYS, ALWAYS, change..i64::MAX, i64::MIN..change]
+                [dice.between(0, 3) as usize]
+                .clone();
+            let place = dice.one_of(&[
+                Place::Sender,
+                Place::Sender,
+                Place::Sender,
+                Place::Endpoint,
+                Place::Endpoint,
+                Place::Hidden,
+            ]);
+            world.rules.push(Relabelling { effect, place, in_force });
+        }
+        let (shards, has_shard_label) = (dice.between(1, 2), dice.chance(70));
+        for cluster in &["east", "west"][..dice.between(1, 2) as usize] {
+            let renamed_at = if dice.chance(5) { time(dice, 20..140) } else { i64::MIN };
+            for shard in 0..shards {
+                let label = if has_shard_label { shard.to_string() } else { String::new() };
+                let pauses = [maybe_span(dice, 35), maybe_span(dice, 15)];
+                let failover = pauses[0].start..dice.one_of(&[pauses[0].end, i64::MAX]);
+                let mut kept_from = [i64::MIN; 2];
+                kept_from[dice.between(0, 1) as usize] =
+                    if dice.chance(15) { time(dice, 20..150) } else { i64::MIN };
+                world.pairs.push(Pair {
+                    external: labels(&format!("cluster={cluster} shard={label}")),
+                    renamed_at,
+                    failover: if pauses[0].is_empty() { 0..0 } else { failover },
+                    pauses,
+                    kept_from,
+                });
+                world.add_targets(dice, shard);
+                // Of one result from two shards, Highlander stores the first.
+                world.add_rules(dice, shard, has_shard_label || shard == 0);
+            }
+        }
+        world
+    }
+
+    fn add_targets(&mut self, dice: &mut Dice, shard: u64) {
+        for job in 0..dice.between(1, 3) {
+            let interval = dice.one_of(&[5, 15, 30, 30, 60, 60, 60, 120, 120, 600]) * 1000;
+            for number in 0..dice.between(1, 3) {
+                let life = if job + number > 0 && dice.chance(45) { life(dice) } else { ALWAYS };
+                let target = format!("job=job{job} instance=host{shard}{job}{number}");
+                self.add_target(dice, &target, interval, life);
+            }
+        }
+    }
+
+    fn add_target(&mut self, dice: &mut Dice, target: &str, interval: i64, lives: Range<i64>) {
+        let (pair, up, down) = (self.pairs.len() - 1, self.series.len(), maybe_span(dice, 10));
+        let scrapes = [0, 1].map(|replica| {
+            let fails = maybe_span(dice, 12);
+            let times =
+                self.pairs[pair].ticks(dice, replica, interval).filter(|it| lives.contains(it));
+            Vec::from_iter(times.map(|it| (it, !fails.contains(&it) && !down.contains(&it))))
+        });
+        let chosen = self.pairs[pair].choose(&scrapes, interval);
+        let (reset, has_two_ids) =
+            (if dice.chance(15) { time(dice, 30..130) } else { START }, dice.chance(20));
+        let seconds =
+            move |time: i64| ((time - if time > reset { reset } else { START }) / 1000) as f64;
+        let mut add = |kind, text: &str, lives: Range<i64>, value: &dyn Fn(i64, usize) -> f64| {
+            let sample = |replica: usize, (time, is_good): (i64, bool)| match kind {
+                Kind::Up => Some(Sample { time, value: f64::from(is_good) }),
+                _ if !is_good || !lives.contains(&time) => None,
+                Kind::OwnTimestamps => Some(time - time % (interval / 5))
+                    .map(|time| Sample { time, value: value(time, replica) }),
+                _ => Some(Sample { time, value: value(time, replica) }),
+            };
+            let own = [0, 1]
+                .map(|it| scrapes[it].iter().filter_map(|scrape| sample(it, *scrape)).collect());
+            let is_sent = |it: &&(usize, (i64, bool))| {
+                kind != Kind::OwnCounter || it.0 == self.pairs[pair].promoted(it.1.0)
+            };
+            let sent = chosen
+                .iter()
+                .filter(is_sent)
+                .filter_map(|it| Some((sample(it.0, it.1)?, it.0, true)))
+                .collect();
+            let labels = labels(&format!("__name__={text} {target}"));
+            self.series.push(Truth { pair, up: Some(up), kind, labels, interval, own, sent });
+        };
+        let wanders = |time: i64, _| (20 + Dice::new(time as u64).between(0, 4)) as f64;
+        add(Kind::Up, "up", ALWAYS, &wanders);
+        add(Kind::Scraped, "work_total", ALWAYS, &|time, _| seconds(time));
+        add(Kind::Scraped, "threads_count", ALWAYS, &wanders);
+        for id in 0..1 + u8::from(has_two_ids) {
+            add(Kind::Scraped, &format!("memory_bytes id=c{id}"), ALWAYS, &|time, _| {
+                wanders(time, 0) + f64::from(id) * 100.0
+            });
+        }
+        for path in 0..dice.between(0, 2) {
+            let lives = if dice.chance(50) { life(dice) } else { ALWAYS };
+            add(Kind::Scraped, &format!("requests_total path=/{path}"), lives, &|time, _| {
+                seconds(time)
+            });
+        }
+        if dice.chance(15) {
+            add(Kind::Scraped, "batch_running", span(dice), &wanders);
+        }
+        if dice.chance(20) {
+            add(Kind::OwnTimestamps, "container_load", ALWAYS, &wanders);
+        }
+        if dice.chance(25) && lives == ALWAYS {
+            let ahead = dice.between(0, 1) as usize;
+            add(Kind::OwnCounter, "own_requests_total", ALWAYS, &|time, replica| {
+                ((time - START) / 1000) as f64 + if replica == ahead { 1e6 } else { 0.0 }
+            });
+        }
+    }
+
+    fn add_rules(&mut self, dice: &mut Dice, shard: u64, is_stored: bool) {
+        let pair = self.pairs.len() - 1;
+        let alert = |name| format!("ALERTS alertname={name}{shard}");
+        let rules = [
+            ("job:work:count".into(), ALWAYS),
+            (alert("Always"), ALWAYS),
+            (alert("Down"), span(dice)),
+            (alert("Slow"), life(dice)),
+        ];
+        for (text, lives) in rules.into_iter().filter(|_| dice.chance(60)).collect::<Vec<_>>() {
+            let interval = dice.one_of(&[15, 30, 60, 60, 600]) * 1000;
+            let evaluations = [0, 1].map(|it| {
+                Vec::from_iter(self.pairs[pair].ticks(dice, it, interval).map(|time| (time, true)))
+            });
+            let sample = |time: i64| {
+                lives.contains(&time).then_some(Sample { time, value: (5 + 2 * shard) as f64 })
+            };
+            let own =
+                evaluations.each_ref().map(|it| it.iter().filter_map(|it| sample(it.0)).collect());
+            let labels = labels(&format!("__name__={text}"));
+            let is_second = |it: &Truth| {
+                it.labels == labels && self.pairs[it.pair].external == self.pairs[pair].external
+            };
+            let chosen = self.pairs[pair].choose(&evaluations, interval).into_iter();
+            let chosen = chosen.filter(|_| is_stored || !self.series.iter().any(is_second));
+            let sent = chosen.filter_map(|it| Some((sample(it.1.0)?, it.0, true))).collect();
+            self.series.push(Truth {
+                pair,
+                up: None,
+                kind: Kind::RuleResult,
+                labels,
+                interval,
+                own,
+                sent,
+            });
+        }
+    }
+
+    /// Loses samples of all, of a pair, of a target or of a metric. A sender's shards fail up to 5 s apart.
+    pub fn add_holes(&mut self, dice: &mut Dice) {
+        for _ in 0..dice.between(1, 3) {
+            let (hole, scope, raggedness) =
+                (span(dice), dice.between(0, 5), dice.one_of(&[0, 5000]));
+            let one = self.series[dice.between(0, self.series.len() as u64 - 1) as usize].clone();
+            for series in &mut self.series {
+                let is_hit = match scope {
+                    0 => series.pair == one.pair && series.up == one.up,
+                    1 => series.labels.metric() == one.labels.metric(),
+                    2 => series.pair == one.pair,
+                    _ => true,
+                };
+                let [start, end] =
+                    [hole.start, hole.end].map(|it| it + dice.between(0, raggedness) as i64);
+                for sent in
+                    series.sent.iter_mut().filter(|it| is_hit && (start..end).contains(&it.0.time))
+                {
+                    sent.2 = false;
+                }
+            }
+        }
+    }
+
+    /// Returns the name under which a series was sent at a time.
+    pub fn name_at(&self, series: &Truth, time: i64) -> Option<Labels> {
+        self.name(series, time, |_| true)
+    }
+
+    /// Returns the name that the configurations give which `repair` is shown.
+    pub fn known_name(&self, series: &Truth) -> Option<Labels> {
+        self.name(series, NOW, |it| it.place != Place::Hidden)
+    }
+
+    fn name(
+        &self,
+        series: &Truth,
+        time: i64,
+        counts: impl Fn(&Relabelling) -> bool,
+    ) -> Option<Labels> {
+        let (pair, mut labels) = (&self.pairs[series.pair], series.labels.clone());
+        labels.supplement(&pair.external);
+        if time < pair.renamed_at {
+            labels.set("cluster", &format!("old-{}", pair.external.value("cluster")));
+        }
+        let mut rules = self.rules.iter().filter(|it| counts(it) && it.in_force.contains(&time));
+        rules.try_fold(labels, |labels, rule| rule.effect.apply(labels))
+    }
+
+    /// Returns whether `repair` is shown the configurations of all times.
+    pub fn is_known(&self) -> bool {
+        self.rules.iter().all(|it| it.in_force == ALWAYS && it.place != Place::Hidden)
+            && self.pairs.iter().all(|it| it.renamed_at == i64::MIN)
+    }
+}
+
+impl Pair {
+    fn ticks(
+        &self,
+        dice: &mut Dice,
+        replica: usize,
+        interval: i64,
+    ) -> impl Iterator<Item = i64> + use<> {
+        let (first, pause) =
+            (START + dice.between(0, interval as u64 - 1) as i64, self.pauses[replica].clone());
+        (first..NOW).step_by(interval as usize).filter(move |it| !pause.contains(it))
+    }
+
+    pub fn promoted(&self, time: i64) -> usize {
+        usize::from(self.failover.contains(&time) && !self.pauses[1].contains(&time))
+    }
+
+    /// Chooses as Highlander does: the promoted source's good scrape, else the other's, else a failed one.
+    fn choose(&self, scrapes: &[Scrapes; 2], interval: i64) -> Vec<(usize, (i64, bool))> {
+        let mut chosen: Vec<(usize, (i64, bool))> = Vec::new();
+        for (is_good, is_promoted) in [(true, true), (true, false), (false, true), (false, false)] {
+            for (replica, scrape) in
+                (0..2).flat_map(|it| scrapes[it].iter().map(move |scrape| (it, *scrape)))
+            {
+                let at = chosen.partition_point(|it| it.1.0 <= scrape.0 - interval / 2);
+                let is_free = chosen.get(at).is_none_or(|it| it.1.0 > scrape.0 + interval / 2);
+                if is_free
+                    && scrape.1 == is_good
+                    && (self.promoted(scrape.0) == replica) == is_promoted
+                {
+                    chosen.insert(at, (replica, scrape));
+                }
+            }
+        }
+        chosen
+    }
+}
