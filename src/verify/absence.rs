@@ -5,10 +5,13 @@
 //! | any | has a good scrape within half an interval, or one on each side |
 //! | a rule's result | was running: its own evaluation had no such result |
 //! | from a failed scrape | was running, and never had the target, or has dropped it |
-//! | from a target's first or last round | was running, and has found the target up to a round later, or dropped it that much earlier |
+//! | from a target's first or last rounds | was running, and has found the target up to a round or two minutes later, or dropped it that much earlier |
 
 use super::rounds::Interval;
-use super::series::{Sample, neighbours, sample_at, within};
+use super::series::{MINUTE_MS, Sample, neighbours, sample_at, within};
+
+/// Highlander waits so long, by default, for two replicas to agree on their targets.
+const DISCOVERY_LAG_MS: i64 = 2 * MINUTE_MS;
 
 /// What two replicas have scraped around a series.
 #[derive(Clone, Copy)]
@@ -40,13 +43,17 @@ impl Absence<'_> {
         }
         let others_scrape = sample_at(others_up, time);
         let is_of_rule = is_rule_like(metric) && others_scrape.is_none();
+        let lag = round.max(DISCOVERY_LAG_MS);
         // A failed first scrape is one to fill in.
         let has_failed_too = others_scrape.is_some_and(|it| it.value == 0.0);
-        let is_first = up.first().is_some_and(|it| {
-            (0..=round).contains(&(it.time - time)) && (is_good(it) || has_failed_too)
-        }) && others_up.first().is_some_and(|it| it.time >= time);
-        let is_last = up.last().is_some_and(|it| (0..=round).contains(&(time - it.time)))
-            && others_up.iter().all(|it| it.time <= time || it.value == 0.0);
+        let is_first =
+            up.first().is_some_and(|it| {
+                (0..=lag).contains(&(it.time - time)) && (is_good(it) || has_failed_too)
+            }) && others_up.first().zip(up.first()).is_some_and(|it| it.1.time - it.0.time <= lag);
+        let is_last = up.last().is_some_and(|last| {
+            (0..=lag).contains(&(time - last.time))
+                && others_up.iter().all(|it| it.time <= last.time + lag || it.value == 0.0)
+        });
         if is_of_rule
             || is_first
             || is_last
@@ -79,7 +86,8 @@ mod tests {
             ("work", "-39 -9x 21", "-30 0 30", No),
             ("work", "-69 -39 21 51", "-30 0 30", No),
             ("work", "-50 -20", "-30 0", IfRunning),
-            ("work", "-50 -20", "-30 0 30", No),
+            ("work", "-50 -20", "-30 0 30", IfRunning),
+            ("work", "-50 -20", "-30 0 30 60 90 120", No),
             ("work", "29 59", "0 30", IfRunning),
             ("work", "2x 32", "0 30", No),
             ("up", "29x 59x", "0x 30x", IfRunning),

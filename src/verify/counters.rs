@@ -62,7 +62,9 @@ pub fn objections(
             [None, Some(high)] => totals == Totals::Same && pick.sample.value <= high.value,
             [None, None] => false,
         };
-        let are_between = picks.iter().all(|it| is_own(it) || is_between(it));
+        let are_known =
+            !needs_near || [before, after].into_iter().flatten().all(|it| near.contains(&it.time));
+        let are_between = are_known && picks.iter().all(|it| is_own(it) || is_between(it));
         let is_others = |pick: &Pick| of_before.is_some() && of_before != Some(pick.replica);
         let objection = |pick: &Pick| match totals {
             Totals::Own if own.is_some() || is_others(pick) => Some(Reason::PerReplicaCounter),
@@ -96,7 +98,7 @@ enum Totals {
 }
 
 fn totals(series: &Paired) -> Totals {
-    let (mut totals, interval) = (Totals::Unknown, series.interval());
+    let (mut are_close, mut are_apart, interval) = (false, false, series.interval());
     // The stored replica may be unreachable, so its stored samples stand in for it.
     let unowned = Vec::from_iter(
         series.stored.iter().filter(|it| !series.own.iter().any(|own| has_copy(it, own))).copied(),
@@ -104,17 +106,14 @@ fn totals(series: &Paired) -> Totals {
     for (at, one) in series.own.iter().chain([&unowned]).enumerate() {
         for other in series.own.iter().enumerate().filter(|it| it.0 != at).map(|it| it.1) {
             let apart = Vec::from_iter(one.iter().map(|it| is_apart(it, other, interval)));
-            let has_run = |wanted| {
-                apart.windows(ROUNDS_APART_MIN).any(|run| run.iter().all(|it| *it == Some(wanted)))
-            };
-            if has_run(true) {
+            if apart.windows(ROUNDS_APART_MIN).any(|run| run.iter().all(|it| *it == Some(true))) {
                 return Totals::Own;
-            } else if has_run(false) {
-                totals = Totals::Same;
             }
+            are_close |= apart.contains(&Some(false));
+            are_apart |= apart.contains(&Some(true));
         }
     }
-    totals
+    if are_close && !are_apart { Totals::Same } else { Totals::Unknown }
 }
 
 /// Returns whether a sample is far from another replica's around it, or `None` if that has none.

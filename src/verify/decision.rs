@@ -1,10 +1,12 @@
 //! Decides about one view: its findings are counted, and the samples to write come out.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::converted::histogram_of;
 use super::job::{Job, Mode};
 use super::proof::Prover;
-use super::rounds::{Pick, Surplus, is_same_value};
+use super::rounds::{Pick, Surplus, is_same_value, surplus};
 use super::scrapes::Scrapes;
 use super::selector::Selector;
 use super::senders::Sender;
@@ -31,7 +33,7 @@ pub struct Fill<'f> {
 impl<'d> Decider<'d> {
     /// `selector` is that of the view's part.
     pub fn decide(&self, view: &'d View, selector: &Selector, tally: &mut Tally) -> Vec<Fill<'d>> {
-        let (mut prover, mut fills) = (None, Vec::new());
+        let (mut prover, mut judged, mut refused) = (None, Vec::new(), BTreeMap::new());
         for (name, series) in &view.dropped {
             self.count_dropped(name, series, tally);
         }
@@ -60,25 +62,28 @@ impl<'d> Decider<'d> {
             let prover = prover.get_or_insert_with(|| {
                 Prover::new(self.job, self.sender, view, self.scrapes, self.now)
             });
-            let of_proof = prover.objections(name, series, &missing);
-            let of_counter =
-                counters::objections(name.metric(), series, &missing, &view.near, |it| {
-                    self.scrapes.is_delivering(it.replica, &(it.sample.time..it.sample.time + 1))
-                });
-            let mut picks = Vec::new();
-            for ((pick, of_proof), of_counter) in missing.into_iter().zip(of_proof).zip(of_counter)
+            let objections = self.objections(prover, (name, series), &missing, &view.near);
+            for (pick, reason) in
+                missing.iter().zip(&objections).filter_map(|it| Some((it.0, (*it.1)?)))
             {
-                let objection =
-                    of_counter.filter(|it| it.is_on_purpose()).or(of_proof).or(of_counter);
-                if !objection.is_some_and(Reason::is_on_purpose) {
-                    tally.missing.add(1, name, pick.sample.time);
-                }
-                match objection {
-                    Some(reason) => tally.leave_out(reason, name, pick.sample.time),
-                    None => picks.push(pick),
-                }
+                refused.extend(histogram_of(name).map(|it| ((it.0, pick.sample.time), reason)));
             }
-            fills.extend((!picks.is_empty()).then_some(Fill { name, series, picks }));
+            judged.push((Fill { name, series, picks: missing }, objections));
+        }
+        let mut fills = Vec::new();
+        for (mut fill, objections) in judged {
+            // A histogram with only some of its buckets would give a wrong quantile.
+            let histogram = histogram_of(fill.name).map(|it| it.0).filter(|_| !refused.is_empty());
+            let mut objections = objections.into_iter();
+            fill.picks.retain(|Pick { sample: Sample { time, .. }, .. }| {
+                let of_histogram = || refused.get(&(histogram.clone()?, *time)).copied();
+                let objection = objections.next().flatten().or_else(of_histogram);
+                if !objection.is_some_and(Reason::is_on_purpose) {
+                    tally.missing.add(1, fill.name, *time);
+                }
+                objection.inspect(|it| tally.leave_out(*it, fill.name, *time)).is_none()
+            });
+            fills.extend((!fill.picks.is_empty()).then_some(fill));
         }
         // The storage's selector can be wider than the part, where rules change its labels.
         for (name, stored) in view.strangers.iter().filter(|it| selector.matches(it.0)) {
@@ -88,6 +93,26 @@ impl<'d> Decider<'d> {
             }
         }
         fills
+    }
+
+    /// Returns for each missing sample why it must not be written, if it must not.
+    fn objections(
+        &self,
+        prover: &mut Prover<'d>,
+        (name, series): (&'d Labels, &'d Paired),
+        missing: &[Pick],
+        near: &Range<i64>,
+    ) -> Vec<Option<Reason>> {
+        let is_scrape_stored = |it: &Pick| {
+            self.scrapes.is_delivering(it.replica, &(it.sample.time..it.sample.time + 1))
+        };
+        let of_counter =
+            counters::objections(name.metric(), series, missing, near, is_scrape_stored);
+        let both = prover.objections(name, series, missing).into_iter().zip(of_counter);
+        both.map(|(of_proof, of_counter)| {
+            of_counter.filter(|it| it.is_on_purpose()).or(of_proof).or(of_counter)
+        })
+        .collect()
     }
 
     fn count_samples(&self, series: &Paired, tally: &mut Tally) {
@@ -111,8 +136,8 @@ impl<'d> Decider<'d> {
     }
 
     fn count_surplus(&self, name: &Labels, series: &Paired, tally: &mut Tally) {
-        let surplus = series.interval().surplus(&series.stored, &series.own);
-        for (surplus, time) in surplus.into_iter().filter(|it| self.window.contains(&it.1)) {
+        let found = surplus(|it| series.shortest_step(it), &series.stored, &series.own);
+        for (surplus, time) in found.into_iter().filter(|it| self.window.contains(&it.1)) {
             match surplus {
                 Surplus::Doubled => tally.doubled.add(1, name, time),
                 Surplus::Foreign => tally.foreign.add(1, name, time),

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::rounds::{Filling, Pick};
+use super::rounds::{Filling, Pick, fill};
 use super::scrapes::{Scrapes, Target};
 use super::series::{Sample, sample_at};
 use super::view::Paired;
@@ -19,7 +19,8 @@ pub fn find(series: &Paired, scrapes: &Scrapes, near: &Range<i64>, window: &Rang
     let mut filling =
         match target.filter(|it| !it.rounds.is_empty() && it.is_source_of(series, window)) {
             Some(target) => of_scrapes(series, target, &scrapes.turns(series, window), window),
-            None => series.interval().fill(
+            None => fill(
+                |it| series.interval_at(it),
                 &series.stored,
                 &scrapes.turns(series, near),
                 |pick, filled| scrapes.is_absent(series, target, pick, filled),
@@ -37,21 +38,25 @@ fn of_scrapes(
     turns: &[Vec<Pick>],
     window: &Range<i64>,
 ) -> Filling {
-    let interval = target.up.interval();
+    let interval_at = |time| target.up.interval_at(time);
     let mut chosen = Vec::new();
     // The scrapes just outside cover samples of other replicas inside.
-    let span = window.start - interval.0..window.end + interval.0;
+    let span = window.start - interval_at(window.start).0..window.end + interval_at(window.end).0;
     for scrape in target.rounds.iter().filter(|it| span.contains(&it.time)) {
         let pick = |replica| {
             Some(Pick { replica, sample: *sample_at(&series.own[replica], scrape.time)? })
         };
         chosen.extend(
-            scrape.replica.and_then(pick).filter(|_| interval.is_free(&series.stored, scrape.time)),
+            scrape
+                .replica
+                .and_then(pick)
+                .filter(|_| interval_at(scrape.time).is_free(&series.stored, scrape.time)),
         );
     }
     // The storage may have doubled a round of `up`.
     chosen.dedup_by(|it, last| {
-        it.replica != last.replica && it.sample.time - last.sample.time < interval.0 / 2
+        it.replica != last.replica
+            && it.sample.time - last.sample.time < interval_at(it.sample.time).0 / 2
     });
     let mut filled =
         Vec::from_iter(series.stored.iter().copied().chain(chosen.iter().map(|it| it.sample)));
@@ -64,7 +69,7 @@ fn of_scrapes(
             !it.is_stored || it.is_good && it.replica.is_some() || !it.is_good && !is_good
         })
     };
-    let mut filling = interval.fill(&filled, turns, is_absent);
+    let mut filling = fill(interval_at, &filled, turns, is_absent);
     filling.missing.extend(chosen);
     filling.missing.sort_by_key(|it| it.sample.time);
     filling

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::converted::SUM_SUFFIX;
+use super::converted::{SUFFIXES, SUM_SUFFIX};
 use super::job::Job;
 use super::selector::{Matcher, Selector, bound_between, is_plain_name};
 use super::senders::Sender;
@@ -105,6 +105,7 @@ impl Splitter<'_> {
         let all = Vec::from_iter(labels.iter().cloned());
         labels.retain(|label| {
             self.sender.replicas.iter().all(|it| it.1.keeps(label, &all))
+                && label != "le"
                 && !self.sender.added.has(label)
                 && !self.job.storage.free_labels.contains(label)
         });
@@ -163,8 +164,10 @@ impl Splitter<'_> {
         let (mut bounds, mut family_end) = (Vec::new(), String::new());
         let sorted = Vec::from_iter(values.iter().filter(|it| selector.allows(label, it)));
         for pair in sorted.windows(2) {
-            // A native histogram stays with the classic series that a storage makes of it.
-            let sum = format!("{}{SUM_SUFFIX}", pair[0]);
+            // The series of a histogram stay together, also those that a storage makes of a native one.
+            let histogram =
+                SUFFIXES.iter().find_map(|it| pair[0].strip_suffix(it)).unwrap_or(pair[0]);
+            let sum = format!("{histogram}{SUM_SUFFIX}");
             if label == NAME && values.contains(&sum) {
                 family_end = family_end.max(sum);
             }

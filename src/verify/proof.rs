@@ -96,14 +96,14 @@ impl Edges {
         target: Option<usize>,
         pick: &Pick,
     ) -> Option<Edges> {
-        let (time, mut interval) = (pick.sample.time, series.interval());
+        let (time, mut interval) = (pick.sample.time, series.interval_at(pick.sample.time));
         let Some(up) = target.map(|at| &scrapes.targets[at].up) else {
             return Some(Edges { hole: scrapes.outage(pick.replica, time)?, interval });
         };
-        interval = interval.max(up.interval());
+        interval = interval.max(up.interval_at(time));
         // An outage that begins during a scrape takes a part of it, and may leave its `up`.
-        let rounds = [time, time + up.interval().0, time - up.interval().0];
-        let time = rounds.into_iter().find(|it| up.interval().is_free(&up.stored, *it))?;
+        let rounds = [time, time + up.interval_at(time).0, time - up.interval_at(time).0];
+        let time = rounds.into_iter().find(|it| up.interval_at(time).is_free(&up.stored, *it))?;
         let hole = match neighbours(&up.stored, time) {
             [Some(before), Some(after)] => before.time..after.time,
             _ => scrapes.outage(pick.replica, time)?,
@@ -244,7 +244,7 @@ impl<'p> Prover<'p> {
     fn is_promoted(&self, hole: &Hole<'_>, replica: usize, time: i64) -> bool {
         match self.target(hole) {
             Some(Target { up, .. }) => {
-                let near = within(&up.stored, &up.interval().round_of(time));
+                let near = within(&up.stored, &up.interval_at(time).round_of(time));
                 !near.is_empty() && near.iter().all(|it| up.owner(it) == Some(replica))
             }
             None => self.scrapes.is_delivering(replica, &(time - hole.series.interval().0..time)),
@@ -265,7 +265,7 @@ impl<'p> Prover<'p> {
     fn is_skipped(&self, hole: &Hole<'_>) -> bool {
         let Some(target) = self.target(hole) else { return false };
         let has_it = |scrape: &&Scrape| {
-            let round = scrape.time - target.up.interval().0 / 2..scrape.time + 1;
+            let round = scrape.time - target.up.interval_at(scrape.time).0 / 2..scrape.time + 1;
             let has = |own: &Vec<Sample>| !within(own, &round).is_empty();
             scrape
                 .replica
@@ -283,7 +283,8 @@ impl<'p> Prover<'p> {
         is_skipped: bool,
     ) -> Option<Reason> {
         let (time, target) = (pick.sample.time, self.target(hole));
-        if hole.target.is_some_and(|it| self.is_renamed(it, time)) {
+        let is_standbys_name = hole.series.is_contested && hole.series.stored.is_empty();
+        if is_standbys_name || hole.target.is_some_and(|it| self.is_renamed(it, time)) {
             return Some(Reason::OtherName);
         } else if !hole.series.rivals.is_empty() {
             return Some(Reason::EntriesDiffer);
@@ -294,7 +295,7 @@ impl<'p> Prover<'p> {
             .map(|(edges, side)| self.evidence(hole.name.metric(), hole.target, edges, side))
             .max();
         let is_scrape_missing = match target.filter(|it| !it.rounds.is_empty()) {
-            Some(Target { up, .. }) => up.interval().is_free(&up.stored, time),
+            Some(Target { up, .. }) => up.interval_at(time).is_free(&up.stored, time),
             None => edges.is_some() || self.scrapes.stored(pick.replica).is_empty(),
         };
         // Before its first stored scrape, a sender may have had other external labels.
@@ -305,19 +306,26 @@ impl<'p> Prover<'p> {
         // An earlier run has filled `up`, so a stored scrape is no reason to doubt a metric that the user names.
         let is_ordered = self.job.new_series.is_some()
             && self.job.selection.equalities().metric() == hole.series.origins[0].labels.metric();
-        match evidence.unwrap_or(Evidence::None) {
-            Evidence::Renamed => Some(Reason::OtherName),
-            _ if is_ordered && is_sender_stored && self.is_brief(hole.name.metric()) => None,
-            _ if is_skipped => Some(Reason::Unstored),
-            Evidence::Agrees if self.has_earlier_edge(hole, pick, edges.as_ref()) => None,
-            Evidence::Agrees | Evidence::None
-                if is_scrape_missing
-                    && is_sender_stored
-                    && self.has_lived_in_hole(hole.series, time) =>
-            {
-                self.job.new_series.is_none().then_some(Reason::NewSeries)
-            }
-            Evidence::Agrees | Evidence::None | Evidence::Unstored => Some(Reason::Unstored),
+        let evidence = evidence.unwrap_or(Evidence::None);
+        if evidence == Evidence::Renamed {
+            Some(Reason::OtherName)
+        } else if evidence == Evidence::Agrees
+            && !is_skipped
+            && self.has_earlier_edge(hole, pick, edges.as_ref())
+        {
+            None
+        } else if !is_sender_stored {
+            Some(Reason::Unstored)
+        } else if evidence != Evidence::Unstored
+            && !is_skipped
+            && is_scrape_missing
+            && self.has_lived_in_hole(hole.series, time)
+        {
+            self.job.new_series.is_none().then_some(Reason::NewSeries)
+        } else if self.is_brief(hole.name.metric()) {
+            (!is_ordered).then_some(Reason::NewSeries)
+        } else {
+            Some(Reason::Unstored)
         }
     }
 

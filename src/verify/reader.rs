@@ -135,10 +135,17 @@ impl Reader<'_> {
         let mut margin = MARGIN_MS;
         loop {
             self.settle_intervals(view, margin);
+            view.series.values_mut().for_each(Paired::find_runs);
             let next = WIDER_MARGINS_MS.into_iter().find(|it| *it > margin);
             let needed = |series: &Paired| match series.interval {
-                Some(Interval(interval)) => {
-                    series.uncovered(&self.window).next().map(|_| 2 * interval)
+                Some(_) => {
+                    series.uncovered(&self.window).map(|it| 2 * series.interval_at(it).0).max()
+                }
+                None if series
+                    .likely_interval(self.sender)
+                    .is_some_and(|it| 2 * it.0.0 > margin) =>
+                {
+                    next.filter(|_| series.uncovered(&self.window).next().is_some())
                 }
                 None => next.filter(|_| self.may_have_hole(view, series)),
             };

@@ -55,6 +55,15 @@ impl Report {
                     job.selection
                 ))
             }
+            (None, _)
+                if job.mode == Mode::Verify
+                    && self.tally.stored_samples + self.tally.missing.count == 0 =>
+            {
+                Some(format!(
+                    "nothing was compared: the senders' or the endpoint's settings keep all of {} from the storage. Choose other series with --match",
+                    job.selection
+                ))
+            }
             (None, _) => None,
         }
     }
@@ -131,7 +140,8 @@ impl Report {
                  -dedup.minScrapeInterval, give that interval as --storage-dedup. Otherwise check its limits and caches."
             }
             false => {
-                "Check that writes go to the storage and the tenant that are queried, and that its retention, \
+                "Check that writes go to the storage and the tenant that are queried, that it does add each \
+                 --storage-label, and that its retention, \
                  its caches or its own deduplication (--storage-dedup) don't hide them."
             }
         };
@@ -207,8 +217,10 @@ fn describe(reason: Reason) -> (&'static str, &'static str) {
         ),
         Reason::OtherName => (
             "other_name",
-            "that were stored under other labels at that time. The rules have changed since, or they are \
-             Highlander's and need its --config.",
+            "that were stored under other labels at that time. The rules have changed since, differ between \
+             the replicas, or are \
+             Highlander's and need its --config. If those series are another sender's, exclude them \
+             with --storage-match.",
         ),
         Reason::OtherSender => (
             "other_sender",

@@ -15,6 +15,10 @@ use super::series::{Sample, neighbours, within};
 
 /// A scrape may deviate from its schedule by up to a twentieth of the interval.
 const JITTER_INTERVAL_DIVISOR: i64 = 20;
+/// So many equal distances in a row show an interval. Fewer may be skipped scrapes.
+const RUN_STEPS_MIN: usize = 3;
+/// Equal distances differ by less than a hundredth. Those of an exporter's own timestamps rarely do.
+const RUN_TOLERANCE_DIVISOR: i64 = 100;
 /// VictoriaMetrics keeps about twelve digits of a value.
 const VALUE_TOLERANCE: f64 = 1e-9;
 /// It also keeps one exponent for a block of values, and so only some sixteen digits of the largest.
@@ -60,6 +64,10 @@ impl Interval {
         Some(Interval(*distances.select_nth_unstable(middle).1))
     }
 
+    pub fn is_about(self, step: i64) -> bool {
+        (self.0 - step).abs() * RUN_TOLERANCE_DIVISOR < self.0
+    }
+
     fn jitter(self) -> i64 {
         self.0 / JITTER_INTERVAL_DIVISOR
     }
@@ -95,69 +103,89 @@ impl Interval {
         }
     }
 
-    /// Fills the empty rounds from each list of `turns` in turn. `is_absent` gets a sample and the
-    /// rounds that are filled so far, and tells whether its round is empty on purpose.
-    pub fn fill(
-        self,
-        stored: &[Sample],
-        turns: &[Vec<Pick>],
-        is_absent: impl Fn(&Pick, &[Sample]) -> bool,
-    ) -> Filling {
-        let (mut filled, mut filling) = (stored.to_vec(), Filling::default());
-        // A sample beside an open end can be missing once the samples behind it are in.
-        for turn in turns.iter().flat_map(|it| [it, it]).chain(turns) {
-            let is_due =
-                |it: &&Pick| self.is_missing(&filled, it.sample.time) && !is_absent(it, &filled);
-            let mut due = Vec::from_iter(turn.iter().filter(is_due).copied());
-            due.dedup_by_key(|it| it.sample.time);
-            filled.extend(due.iter().map(|it| it.sample));
-            filled.sort_by_key(|it| it.time);
-            filling.missing.extend(due);
-        }
-        filling.missing.sort_by_key(|it| it.sample.time);
-        let empty = turns.iter().flatten().filter(|it| self.is_missing(&filled, it.sample.time));
-        filling.absent.extend(empty);
-        filling.absent.sort_by_key(|it| it.sample.time);
-        filling
-            .absent
-            .dedup_by(|it, last| it.sample.time - last.sample.time < self.0 - self.jitter());
-        filling
+    /// Returns the spans in which a series has kept one interval, each with that interval.
+    pub fn runs(samples: &[Sample]) -> Vec<(Range<i64>, Interval)> {
+        let steps = Vec::from_iter(samples.windows(2).map(|it| it[0].time..it[1].time));
+        let length = |step: &Range<i64>| step.end - step.start;
+        let runs = steps.chunk_by(|one, next| Interval(length(one)).is_about(length(next)));
+        let run = |steps: &[Range<i64>]| {
+            (steps[0].start..steps[steps.len() - 1].end, Interval(length(&steps[0])))
+        };
+        runs.filter(|it| it.len() >= RUN_STEPS_MIN).map(run).collect()
     }
+}
 
-    /// Finds the stored samples that no replica has, and those that are the second in their round.
-    pub fn surplus(self, stored: &[Sample], replicas: &[Vec<Sample>]) -> Vec<(Surplus, i64)> {
-        let span = stored.first().zip(stored.last()).map_or(0..0, |it| it.0.time..it.1.time + 1);
-        if replicas.iter().any(|it| within(it, &span) == stored) {
-            return Vec::new();
-        }
-        let (mut found, mut known) = (Vec::new(), Vec::<(i64, Vec<Option<usize>>)>::new());
-        let largest = largest_of(stored);
-        for sample in stored {
-            let places = Vec::from_iter(replicas.iter().map(|it| place_of(sample, it, largest)));
-            match places.iter().any(Option::is_some) {
-                true => known.push((sample.time, places)),
-                false => found.push((Surplus::Foreign, sample.time)),
-            }
-        }
-        let mut last = 0;
-        for at in 1..known.len() {
-            let [(before, of_before), (time, of_own)] = [&known[last], &known[at]];
-            let has_one_replica = of_before
-                .iter()
-                .zip(of_own)
-                .any(|both| matches!(both, (Some(a), Some(b)) if a < b));
-            let is_between = known.get(at + 1).is_some_and(|(after, of_after)| {
-                let follows = |both| matches!(both, (&Some(a), &Some(b)) if a + 1 == b);
-                after - before <= self.0 + self.jitter()
-                    && of_before.iter().zip(of_after).any(follows)
-            });
-            match !has_one_replica && (is_between || time - before < self.0 / 2 - self.jitter()) {
-                true => found.push((Surplus::Doubled, *time)),
-                false => last = at,
-            }
-        }
-        found
+/// Fills the empty rounds from each list of `turns` in turn. `is_absent` gets a sample and the
+/// rounds that are filled so far, and tells whether its round is empty on purpose.
+pub fn fill(
+    interval_at: impl Fn(i64) -> Interval,
+    stored: &[Sample],
+    turns: &[Vec<Pick>],
+    is_absent: impl Fn(&Pick, &[Sample]) -> bool,
+) -> Filling {
+    let (mut filled, mut filling) = (stored.to_vec(), Filling::default());
+    // A sample beside an open end can be missing once the samples behind it are in.
+    for turn in turns.iter().flat_map(|it| [it, it]).chain(turns) {
+        let is_due = |it: &&Pick| {
+            interval_at(it.sample.time).is_missing(&filled, it.sample.time)
+                && !is_absent(it, &filled)
+        };
+        let mut due = Vec::from_iter(turn.iter().filter(is_due).copied());
+        due.dedup_by_key(|it| it.sample.time);
+        filled.extend(due.iter().map(|it| it.sample));
+        filled.sort_by_key(|it| it.time);
+        filling.missing.extend(due);
     }
+    filling.missing.sort_by_key(|it| it.sample.time);
+    let empty = turns
+        .iter()
+        .flatten()
+        .filter(|it| interval_at(it.sample.time).is_missing(&filled, it.sample.time));
+    filling.absent.extend(empty);
+    filling.absent.sort_by_key(|it| it.sample.time);
+    filling.absent.dedup_by(|it, last| {
+        it.sample.time - last.sample.time < interval_at(it.sample.time).0 * 9 / 10
+    });
+    filling
+}
+
+/// Finds the stored samples that no replica has, and those that are the second in their round.
+pub fn surplus(
+    interval_at: impl Fn(i64) -> Interval,
+    stored: &[Sample],
+    replicas: &[Vec<Sample>],
+) -> Vec<(Surplus, i64)> {
+    let span = stored.first().zip(stored.last()).map_or(0..0, |it| it.0.time..it.1.time + 1);
+    if replicas.iter().any(|it| within(it, &span) == stored) {
+        return Vec::new();
+    }
+    let (mut found, mut known) = (Vec::new(), Vec::<(i64, Vec<Option<usize>>)>::new());
+    let largest = largest_of(stored);
+    for sample in stored {
+        let places = Vec::from_iter(replicas.iter().map(|it| place_of(sample, it, largest)));
+        match places.iter().any(Option::is_some) {
+            true => known.push((sample.time, places)),
+            false => found.push((Surplus::Foreign, sample.time)),
+        }
+    }
+    let mut last = 0;
+    for at in 1..known.len() {
+        let [(before, of_before), (time, of_own)] = [&known[last], &known[at]];
+        let interval = interval_at(*time);
+        let has_one_replica =
+            of_before.iter().zip(of_own).any(|both| matches!(both, (Some(a), Some(b)) if a < b));
+        let is_between = known.get(at + 1).is_some_and(|(after, of_after)| {
+            let follows = |both| matches!(both, (&Some(a), &Some(b)) if a + 1 == b);
+            after - before <= interval.0 + interval.jitter()
+                && of_before.iter().zip(of_after).any(follows)
+        });
+        match !has_one_replica && (is_between || time - before < interval.0 / 2 - interval.jitter())
+        {
+            true => found.push((Surplus::Doubled, *time)),
+            false => last = at,
+        }
+    }
+    found
 }
 
 /// Returns whether a replica has a stored sample.
@@ -217,12 +245,12 @@ mod tests {
                 samples(replicas[replica]).into_iter().map(|sample| Pick { replica, sample }),
             )
         };
-        let filling = INTERVAL.fill(&samples(stored), &[picks(0), picks(1)], |_, _| false);
+        let filling = fill(|_| INTERVAL, &samples(stored), &[picks(0), picks(1)], |_, _| false);
         filling.missing.iter().map(|it| it.sample.time / 1000).collect()
     }
 
     fn surplus(replicas: [&str; 2], stored: &str) -> Vec<(Surplus, i64)> {
-        let found = INTERVAL.surplus(&samples(stored), &replicas.map(samples));
+        let found = super::surplus(|_| INTERVAL, &samples(stored), &replicas.map(samples));
         found.into_iter().map(|(finding, time)| (finding, time / 1000)).collect()
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::absence::{Absence, Purpose};
-use super::rounds::{Interval, Pick};
+use super::rounds::{Interval, Pick, fill};
 use super::senders::Sender;
 use super::series::{
     INSTANCE, JOB, Labels, Sample, UP, has_time_within, neighbours, sample_at, within,
@@ -53,6 +53,8 @@ struct ReplicaScrapes {
     stored: Vec<i64>,
     /// The stored scrapes that this replica made.
     delivered: Vec<i64>,
+    /// The scrapes of this replica that are stored, or chosen for an empty round.
+    chosen: Vec<i64>,
     shortest_interval: Option<Interval>,
     /// For each replica, whether it is of the same shard.
     peers: Vec<bool>,
@@ -95,6 +97,10 @@ impl Scrapes {
             scrapes.targets[at].rounds = rounds;
         }
         scrapes.lost.sort_unstable();
+        for Scrape { time, replica, .. } in scrapes.targets.iter().flat_map(|it| &it.rounds) {
+            replica.iter().for_each(|it| scrapes.replicas[*it].chosen.push(*time));
+        }
+        scrapes.replicas.iter_mut().for_each(|it| it.chosen.sort_unstable());
         scrapes
     }
 
@@ -140,7 +146,7 @@ impl Scrapes {
             let turns = Vec::from_iter(with_result(true).chain(with_result(false)));
             let is_absent =
                 |pick: &Pick, filled: &[Sample]| self.is_absent(up, Some(target), pick, filled);
-            let missing = up.interval().fill(&up.stored, &turns, is_absent).missing;
+            let missing = fill(|it| up.interval_at(it), &up.stored, &turns, is_absent).missing;
             rounds.extend(missing.iter().map(|it| scrape(&it.sample, Some(it.replica), false)));
             rounds.sort_by_key(|it| it.time);
         }
@@ -193,33 +199,42 @@ impl Scrapes {
         pick: &Pick,
         filled: &[Sample],
     ) -> bool {
-        let (time, Interval(round)) = (pick.sample.time, series.interval());
+        let (time, Interval(round)) = (pick.sample.time, series.interval_at(pick.sample.time));
         let [before, after] = neighbours(filled, time);
         // A sample in the round of the stored one is none of the gap.
         let start = before.map_or(i64::MIN, |it| it.time + round / 2 + 1).max(time - 2 * round);
         let gap = start..after.map_or(i64::MAX, |it| it.time).min(time + 2 * round);
         let metric = series.origins[0].labels.metric();
-        let is_preferred = self.preferred(series, pick) == Some(pick.replica);
+        let is_preferred_to = |other: usize| match [pick.replica, other]
+            .map(|it| self.chosen_near(it, time, round))
+        {
+            // All rules of a sender follow one replica, or an alert would be pending and firing at once.
+            [own, others] if metric != UP && own + others > 0 => {
+                (own, other) > (others, pick.replica)
+            }
+            _ => self.preferred(series, pick) == Some(pick.replica),
+        };
         let lacks_it_on_purpose = |other: usize| {
             let purpose = target.map_or(Purpose::IfRunning, |Target { up, .. }| {
                 let (own, others_up) = (&up.own[other], &up.own[pick.replica]);
-                let absence = Absence { up: own, others_up, interval: up.interval() };
+                let absence = Absence { up: own, others_up, interval: up.interval_at(time) };
                 // A sample with a timestamp of its own has come with the next scrape.
-                let scrape = within(others_up, &(time..time + up.interval().0)).first();
+                let scrape = within(others_up, &(time..time + up.interval_at(time).0)).first();
                 match scrape.is_some_and(|it| absence.purpose(metric, it.time) == Purpose::Yes) {
                     true => Purpose::Yes,
                     false => absence.purpose(metric, time),
                 }
             });
             let is_delivering = self.is_delivering(other, &(time - round..time + round));
-            // A short stall skips a rule's evaluation, and need not show in `up`.
-            let is_interrupted =
-                !neighbours(&series.own[other], time).contains(&None) && metric != UP;
+            // A short stall skips a rule's evaluation, and need not show in `up`. So within a hole,
+            // a short break in one replica's results is filled too.
+            let is_break_in_hole = matches!(neighbours(&series.own[other], time), [Some(before), Some(after)]
+    if metric != UP && after.time - before.time < 4 * round && [before, after].iter().any(|it| sample_at(&series.stored, it.time).is_none()));
             match purpose {
                 // A standby's lack is no reason to drop a sample of the promoted source.
-                _ if is_preferred && !is_delivering => false,
+                _ if !is_delivering && is_preferred_to(other) => false,
                 Purpose::Yes => true,
-                Purpose::IfRunning if is_interrupted && self.outage(other, time).is_some() => false,
+                Purpose::IfRunning if is_break_in_hole => false,
                 Purpose::IfRunning => self.is_running(other, time, series.interval()),
                 Purpose::No => false,
             }
@@ -260,6 +275,14 @@ impl Scrapes {
         has_time_within(&self.replicas[replica].delivered, span)
     }
 
+    /// Returns how many of the scrapes around a time are a replica's.
+    fn chosen_near(&self, replica: usize, time: i64, round: i64) -> usize {
+        let ReplicaScrapes { chosen, shortest_interval, .. } = &self.replicas[replica];
+        let reach = shortest_interval.map_or(round, |it| it.0);
+        chosen.partition_point(|it| *it <= time + reach)
+            - chosen.partition_point(|it| *it < time - reach)
+    }
+
     /// Returns the times of the stored scrapes of a replica's targets.
     pub fn stored(&self, replica: usize) -> &[i64] {
         &self.replicas[replica].stored
@@ -286,7 +309,7 @@ impl Target {
 
     /// Returns the chosen scrape of the round that a time lies in.
     pub fn scrape_near(&self, time: i64) -> Option<&Scrape> {
-        let round = self.up.interval().round_of(time);
+        let round = self.up.interval_at(time).round_of(time);
         let from = &self.rounds[self.rounds.partition_point(|it| it.time < round.start)..];
         from.iter().take_while(|it| it.time < round.end).min_by_key(|it| (it.time - time).abs())
     }

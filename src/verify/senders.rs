@@ -34,6 +34,8 @@ pub struct Sender {
     pub identity: Vec<(String, String)>,
     /// Labels that the storage shows on the sender's series. They are never written.
     pub added: Labels,
+    /// Those labels of `--storage-label` that its stored series have.
+    pub free_labels: Vec<String>,
     /// The storage has none of the sender's witnesses, so the names are unconfirmed.
     pub is_unknown: bool,
     /// For each two replicas, whether they scrape the same targets. Shards without a label of their
@@ -47,6 +49,7 @@ struct Fit {
     /// External labels that the stored series lacks.
     replica_labels: Vec<String>,
     added: Labels,
+    free_labels: Vec<String>,
     identity: Labels,
     /// The stored series has samples of the witness, and not only its name.
     has_samples: bool,
@@ -231,6 +234,7 @@ fn sender_of(candidate: &Candidate, model: &Candidate, job: &Job) -> Sender {
         replicas: vec![(candidate.place, naming)],
         identity: fit.identity.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect(),
         added,
+        free_labels: fit.free_labels,
         is_unknown: model.fit.is_none(),
         peers: Vec::new(),
     }
@@ -361,6 +365,13 @@ fn explain(
         replica_labels,
         added: stored.labels.filtered(|label, _| !name.has(label) && !is_free(label)),
         identity: name.filtered(|label, value| !witness.labels.has(label) && is_constant(value)),
+        free_labels: job
+            .storage
+            .free_labels
+            .iter()
+            .filter(|it| stored.labels.has(it))
+            .cloned()
+            .collect(),
         has_samples,
         refuted: Vec::new(),
     })

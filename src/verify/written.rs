@@ -125,6 +125,10 @@ impl<'w> Written<'w> {
             let Some(name) = without_storage_labels(&stored.labels, self.sender, job) else {
                 continue;
             };
+            // The storage was said to add these.
+            if !self.sender.free_labels.iter().all(|it| stored.labels.has(it)) {
+                continue;
+            }
             let histogram = histogram_of(&name).filter(|it| it.1 == Part::Sum).map(|it| it.0);
             // A series' own label may have the name and the value of one that the storage adds.
             for name in [Some(name), histogram, Some(stored.labels)].into_iter().flatten() {

@@ -90,8 +90,8 @@ impl<'j> Judge<'j> {
                 let fault = |what: &str| {
                     Err(format!("{} {sample:?} of pair {} {what}", series.labels, series.pair))
                 };
-                let round = sample.time - series.interval * 45 / 100
-                    ..sample.time + series.interval * 45 / 100;
+                let reach = series.intervals_near(sample.time)[0] * 45 / 100;
+                let round = sample.time - reach..sample.time + reach;
                 if within(&self.stored[at], &round).len() > 1 {
                     return fault("doubles a round");
                 }
@@ -147,17 +147,20 @@ impl<'j> Judge<'j> {
                 continue;
             }
             // The chosen sample of a round at either end may lie outside.
-            let span = job.span.start + series.interval..job.span.end - series.interval;
+            let [first, last] =
+                [job.span.start, job.span.end].map(|it| series.intervals_near(it)[1]);
+            let span = job.span.start + first..job.span.end - last;
             for (Sample { time, .. }, replica, _) in
                 series.sent.iter().filter(|it| !it.2 && span.contains(&it.0.time))
             {
+                let interval = series.intervals_near(*time)[1];
                 // Another replica's sample of the round can be off by half an interval, and at a series' end by a whole one.
                 let is_empty = match neighbours(stored, *time) {
                     [Some(before), Some(after)] => {
-                        (time - before.time).min(after.time - time) > series.interval * 8 / 10
+                        (time - before.time).min(after.time - time) > interval * 8 / 10
                     }
                     [Some(one), None] | [None, Some(one)] => {
-                        (time - one.time).abs() > series.interval * 11 / 10
+                        (time - one.time).abs() > interval * 11 / 10
                     }
                     [None, None] => series.sent.len() > 1,
                 };

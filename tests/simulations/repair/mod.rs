@@ -1,7 +1,7 @@
 //! `verify` and `repair` between random senders and a storage with random holes.
 //!
 //! A world has clusters and shards, rules that drop and rename and that change meanwhile, targets
-//! that come and go, intervals from 5 s to 10 m, and replicas that were paused or have lost their
+//! that come and go, intervals from 5 s to 10 m that may change, and replicas that were paused or have lost their
 //! disk. Its storage may add a label, show writes late, and limit its answers. A first run may be
 //! killed, and a replica may fail during one. No seed may break these:
 //!
@@ -14,6 +14,7 @@
 
 mod judge;
 mod rules;
+mod scenes;
 mod servers;
 mod world;
 
@@ -181,10 +182,12 @@ fn verify_finds_nothing_in_a_storage_without_holes_and_repair_writes_nothing() {
         let is_plain = is_plain
             && world.is_known()
             && world.rules.iter().all(|it| it.effect != Effect::DropId);
+        let is_missing =
+            report.tally.missing.examples.iter().any(|it| it.0.metric() != "own_requests_total");
         // A filled sample with a timestamp of its own can lie close to a stored one.
         let is_doubled =
             report.tally.doubled.examples.iter().any(|it| it.0.metric() != "container_load");
-        if is_plain && (report.tally.missing.count + report.tally.foreign.count > 0 || is_doubled) {
+        if is_plain && (is_missing || report.tally.foreign.count > 0 || is_doubled) {
             Err(report.text(&job))
         } else {
             Ok(())

@@ -35,10 +35,17 @@ pub struct Simulated {
 }
 
 impl Simulated {
+    pub fn with_replicas(count: usize) -> Simulated {
+        Simulated {
+            replicas: vec![Database::new(); count],
+            answer_series_max: usize::MAX,
+            now: NOW,
+            ..Simulated::default()
+        }
+    }
+
     pub fn of(world: &World) -> Simulated {
-        let replicas = vec![Database::new(); 2 * world.pairs.len()];
-        let mut servers =
-            Simulated { replicas, answer_series_max: usize::MAX, now: NOW, ..Simulated::default() };
+        let mut servers = Simulated::with_replicas(2 * world.pairs.len());
         let changes = world.rules.iter().flat_map(|it| [it.in_force.start, it.in_force.end]);
         let changes = Vec::from_iter(changes.chain(world.pairs.iter().map(|it| it.renamed_at)));
         let epoch = |time: i64| changes.iter().filter(|it| **it <= time).count();

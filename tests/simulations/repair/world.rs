@@ -44,7 +44,9 @@ pub struct Truth {
     pub up: Option<usize>,
     pub kind: Kind,
     pub labels: Labels,
-    pub interval: i64,
+    interval: i64,
+    /// The time in which the interval was four times as long.
+    slow: Range<i64>,
     pub own: [Vec<Sample>; 2],
     /// What Highlander has sent on, each with its replica, and whether the storage has kept it.
     pub sent: Vec<(Sample, usize, bool)>,
@@ -82,7 +84,7 @@ fn life(dice: &mut Dice) -> Range<i64> {
     }
 }
 
-fn labels(text: &str) -> Labels {
+pub fn labels(text: &str) -> Labels {
     text.split(' ').filter_map(|it| it.split_once('=')).collect()
 }
 
@@ -142,13 +144,20 @@ impl World {
 
     fn add_target(&mut self, dice: &mut Dice, target: &str, interval: i64, lives: Range<i64>) {
         let (pair, up, down) = (self.pairs.len() - 1, self.series.len(), maybe_span(dice, 10));
+        // A reload has made the interval a quarter as long, or four times.
+        let (slow, is_reloaded) =
+            (dice.one_of(&[0, 1]), (15_000..=30_000).contains(&interval) && dice.chance(25));
+        let reload = time(dice, 30..130);
+        let slow =
+            if is_reloaded { [i64::MIN..reload, reload..i64::MAX][slow].clone() } else { 0..0 };
         let scrapes = [0, 1].map(|replica| {
             let fails = maybe_span(dice, 12);
-            let times =
-                self.pairs[pair].ticks(dice, replica, interval).filter(|it| lives.contains(it));
+            let is_due =
+                |it: &i64| lives.contains(it) && (!slow.contains(it) || it / interval % 4 == 0);
+            let times = self.pairs[pair].ticks(dice, replica, interval).filter(is_due);
             Vec::from_iter(times.map(|it| (it, !fails.contains(&it) && !down.contains(&it))))
         });
-        let chosen = self.pairs[pair].choose(&scrapes, interval);
+        let chosen = self.pairs[pair].choose(&scrapes, |time| interval_at(interval, &slow, time));
         let (reset, has_two_ids) =
             (if dice.chance(15) { time(dice, 30..130) } else { START }, dice.chance(20));
         let seconds =
@@ -172,7 +181,16 @@ impl World {
                 .filter_map(|it| Some((sample(it.0, it.1)?, it.0, true)))
                 .collect();
             let labels = labels(&format!("__name__={text} {target}"));
-            self.series.push(Truth { pair, up: Some(up), kind, labels, interval, own, sent });
+            self.series.push(Truth {
+                pair,
+                up: Some(up),
+                kind,
+                labels,
+                interval,
+                slow: slow.clone(),
+                own,
+                sent,
+            });
         };
         let wanders = |time: i64, _| (20 + Dice::new(time as u64).between(0, 4)) as f64;
         add(Kind::Up, "up", ALWAYS, &wanders);
@@ -226,7 +244,7 @@ impl World {
             let is_second = |it: &Truth| {
                 it.labels == labels && self.pairs[it.pair].external == self.pairs[pair].external
             };
-            let chosen = self.pairs[pair].choose(&evaluations, interval).into_iter();
+            let chosen = self.pairs[pair].choose(&evaluations, |_| interval).into_iter();
             let chosen = chosen.filter(|_| is_stored || !self.series.iter().any(is_second));
             let sent = chosen.filter_map(|it| Some((sample(it.1.0)?, it.0, true))).collect();
             self.series.push(Truth {
@@ -235,6 +253,7 @@ impl World {
                 kind: Kind::RuleResult,
                 labels,
                 interval,
+                slow: 0..0,
                 own,
                 sent,
             });
@@ -297,6 +316,19 @@ impl World {
     }
 }
 
+fn interval_at(interval: i64, slow: &Range<i64>, time: i64) -> i64 {
+    if slow.contains(&time) { 4 * interval } else { interval }
+}
+
+impl Truth {
+    /// Returns the shortest and the longest interval around a time.
+    pub fn intervals_near(&self, time: i64) -> [i64; 2] {
+        let [before, after] =
+            [-8, 8].map(|it| interval_at(self.interval, &self.slow, time + it * self.interval));
+        [before.min(after), before.max(after)]
+    }
+}
+
 impl Pair {
     fn ticks(
         &self,
@@ -314,14 +346,24 @@ impl Pair {
     }
 
     /// Chooses as Highlander does: the promoted source's good scrape, else the other's, else a failed one.
-    fn choose(&self, scrapes: &[Scrapes; 2], interval: i64) -> Vec<(usize, (i64, bool))> {
+    fn choose(
+        &self,
+        scrapes: &[Scrapes; 2],
+        interval_at: impl Fn(i64) -> i64,
+    ) -> Vec<(usize, (i64, bool))> {
         let mut chosen: Vec<(usize, (i64, bool))> = Vec::new();
         for (is_good, is_promoted) in [(true, true), (true, false), (false, true), (false, false)] {
             for (replica, scrape) in
                 (0..2).flat_map(|it| scrapes[it].iter().map(move |scrape| (it, *scrape)))
             {
-                let at = chosen.partition_point(|it| it.1.0 <= scrape.0 - interval / 2);
-                let is_free = chosen.get(at).is_none_or(|it| it.1.0 > scrape.0 + interval / 2);
+                let interval = interval_at(scrape.0);
+                let near =
+                    &chosen[chosen.partition_point(|it| it.1.0 <= scrape.0 - interval / 2)..];
+                let is_free = near
+                    .iter()
+                    .take_while(|it| it.1.0 <= scrape.0 + interval / 2)
+                    .all(|it| it.0 == replica);
+                let at = chosen.partition_point(|it| it.1.0 < scrape.0);
                 if is_free
                     && scrape.1 == is_good
                     && (self.promoted(scrape.0) == replica) == is_promoted

@@ -1,0 +1,174 @@
+//! Single scenes that the random worlds lack. Replica `a` is the stored one, and seconds 1200 to 1500 are lost.
+
+use std::ops::Range;
+
+use highlander::verify::job::{Entry, Job, Mode, Replica, ReplicaConfig};
+use highlander::verify::report::Report;
+use highlander::verify::run::run;
+use highlander::verify::selector::Selector;
+use highlander::verify::series::{Labels, Sample};
+use highlander::verify::tally::Reason;
+
+use super::rules::Effect;
+use super::servers::Simulated;
+use super::world::{START, labels};
+
+const ALWAYS: Range<i64> = 0..3600;
+const HOLE: Range<i64> = 1200..1500;
+
+struct Scene {
+    job: Job,
+    servers: Simulated,
+    /// The seconds in which `a` is down.
+    a_down: Range<i64>,
+}
+
+impl Scene {
+    fn new(a_down: Range<i64>) -> Scene {
+        let replica = |name: &str| {
+            let external_labels = labels(&format!("replica={name}"));
+            let config = Some(ReplicaConfig { external_labels, entries: vec![Entry::default()] });
+            Replica { name: name.into(), config }
+        };
+        let (span, replicas) =
+            (START + 600_000..START + 2_400_000, vec![replica("a"), replica("b")]);
+        let job = Job { mode: Mode::Repair, span, replicas, ..Job::default() };
+        let mut scene = Scene { job, servers: Simulated::with_replicas(2), a_down };
+        scene.add("up job=job0 instance=x", |_, _| Some(1.0));
+        scene
+    }
+
+    /// `value` gets the replica and the second.
+    fn add(&mut self, series: &str, value: impl Fn(usize, i64) -> Option<f64>) {
+        let name = labels(&format!("__name__={series}"));
+        for (replica, phase) in [2, 9].into_iter().enumerate() {
+            let seconds = ALWAYS
+                .skip(phase)
+                .step_by(15)
+                .filter(|it| replica == 1 || !self.a_down.contains(it));
+            let samples = seconds.filter_map(|it| {
+                Some(Sample { time: START + it * 1000, value: value(replica, it)? })
+            });
+            self.servers.replicas[replica].insert(name.clone(), samples.collect());
+        }
+        let mut stored = self.servers.replicas[0][&name].clone();
+        stored.retain(|it| !HOLE.contains(&((it.time - START) / 1000)));
+        self.servers.storage.insert(name, stored);
+    }
+
+    fn entries(&mut self, replica: usize) -> &mut Vec<Entry> {
+        &mut self.job.replicas[replica].config.as_mut().expect("it has one").entries
+    }
+
+    fn run(&mut self) -> Report {
+        run(&self.job, Vec::new(), &mut self.servers)
+    }
+
+    /// Returns the seconds of the written samples of a selector.
+    fn written(&self, selector: &str) -> Vec<i64> {
+        let selector = Selector::parse(selector).expect("it is good");
+        let written = self.servers.written.iter().filter(|it| selector.matches(&it.0));
+        written.map(|it| (it.1.time - START) / 1000).collect()
+    }
+}
+
+#[test]
+fn a_histogram_gets_all_its_buckets_or_none() {
+    let mut scene = Scene::new(HOLE);
+    scene.add("wait_bucket job=job0 instance=x le=1", |_, _| Some(0.0));
+    scene.add("wait_bucket job=job0 instance=x le=+Inf", |_, second| Some((second % 1300) as f64));
+    assert!(!scene.run().is_ok(&scene.job));
+    assert_eq!((scene.written("wait_bucket").len(), scene.written("up").len()), (0, 19));
+}
+
+#[test]
+fn an_alert_is_not_pending_and_firing_at_once() {
+    let mut scene = Scene::new(1290..1350);
+    let is_firing = |replica, second| second > [1250, 2000][replica];
+    scene.add("ALERTS alertstate=firing", |replica, second| {
+        is_firing(replica, second).then_some(1.0)
+    });
+    scene.add("ALERTS alertstate=pending", |replica, second| {
+        (!is_firing(replica, second)).then_some(1.0)
+    });
+    scene.run();
+    let [firing, pending] =
+        ["firing", "pending"].map(|it| scene.written(&format!("{{alertstate='{it}'}}")));
+    assert!(firing.len() > 10 && pending.len() > 3, "{firing:?} {pending:?}");
+    assert!(
+        firing.iter().all(|one| pending.iter().all(|other| (one - other).abs() >= 7)),
+        "{firing:?} {pending:?}"
+    );
+}
+
+#[test]
+fn a_name_that_only_the_standbys_rules_give_is_not_written() {
+    let mut scene = Scene::new(HOLE);
+    scene.add("memory_bytes job=job0 instance=x id=1", |_, _| Some(5.0));
+    scene.entries(1)[0].rules.push(Effect::DropId.rule());
+    assert!(scene.run().tally.left_out(Reason::OtherName) > 0);
+    assert_eq!(scene.written("memory_bytes"), [0; 0]);
+}
+
+#[test]
+fn a_pod_that_the_standby_has_dropped_later_ends_with_the_stored_replica() {
+    let mut scene = Scene::new(0..0);
+    scene.add("up job=job0 instance=old", |replica, second| {
+        (second < [1300, 1345][replica]).then_some(1.0)
+    });
+    assert!(scene.run().is_ok(&scene.job));
+    assert_eq!(scene.written("{instance='old'}").iter().max(), Some(&1292));
+}
+
+#[test]
+fn a_label_that_the_storage_does_not_add_after_all_costs_one_sample() {
+    let mut scene = Scene::new(0..0);
+    let stored = std::mem::take(&mut scene.servers.storage).into_iter();
+    scene.servers.storage = stored.map(|it| (it.0.with("team", "x"), it.1)).collect();
+    scene.job.storage.free_labels.push("team".into());
+    assert!(scene.run().stopped_at.is_some() && scene.servers.written.len() == 1);
+}
+
+#[test]
+fn entries_that_differ_need_a_flag_only_for_series_that_are_not_stored() {
+    let mut scene = Scene::new(0..0);
+    scene.add("threads_count job=job0 instance=x", |_, _| Some(5.0));
+    scene.servers.storage.retain(|name, _| name.metric() == "up");
+    let main =
+        Entry { name: "main".into(), rules: vec![Effect::DropMetric.rule()], ..Entry::default() };
+    (0..2).for_each(|it| scene.entries(it).push(main.clone()));
+    assert!(
+        scene.run().tally.left_out(Reason::EntriesDiffer) > 0 && scene.written("up").len() == 20
+    );
+    scene.job.entries.push("main".into());
+    assert!(scene.run().is_ok(&scene.job) && scene.written("threads_count").is_empty());
+}
+
+#[test]
+fn the_advice_for_a_metric_that_lived_in_the_hole_can_be_followed_after_a_first_run() {
+    let mut scene = Scene::new(0..0);
+    scene.add("oom job=job0 instance=x", |_, second| (1260..1410).contains(&second).then_some(1.0));
+    assert_eq!(scene.run().tally.left_out(Reason::NewSeries), 10);
+    (scene.job.selection, scene.job.new_series) =
+        (Selector::of_metric("oom"), Some(Labels::default()));
+    assert!(scene.run().is_ok(&scene.job) && scene.written("oom").len() == 10);
+}
+
+#[test]
+fn a_storage_that_deduplicates_gets_one_sample_for_each_of_its_intervals() {
+    let mut scene = Scene::new(0..0);
+    scene.job.storage.dedup_interval = Some(60_000);
+    let report = scene.run();
+    assert!(report.is_ok(&scene.job) && report.text(&scene.job).contains("deduplication"));
+    assert_eq!(scene.written("up").len(), 5);
+}
+
+#[test]
+fn verify_is_no_success_if_the_rules_drop_all_that_it_compares() {
+    let mut scene = Scene::new(0..0);
+    scene.add("threads_count job=job0 instance=x", |_, _| Some(5.0));
+    scene.servers.storage.retain(|name, _| name.metric() == "up");
+    scene.job.endpoint_rules.push(Effect::DropMetric.rule());
+    (scene.job.mode, scene.job.selection) = (Mode::Verify, Selector::of_metric("threads_count"));
+    assert!(scene.run().error(&scene.job).is_some_and(|it| it.starts_with("nothing was compared")));
+}
