@@ -46,7 +46,8 @@ impl<'d> Decider<'d> {
             if self.job.mode == Mode::Verify {
                 self.count_surplus(name, series, tally);
             }
-            let mut filling = holes::find(series, self.scrapes, &view.near, &self.window);
+            let mut filling =
+                holes::find(series, self.scrapes, &view.near, &self.span_to_fill(series));
             // No server has two samples, so the series has had a single round.
             if series.interval.is_none() {
                 filling.missing.truncate(usize::from(series.stored.is_empty()));
@@ -93,6 +94,12 @@ impl<'d> Decider<'d> {
             }
         }
         fills
+    }
+
+    /// The window before may have chosen another replica, and left its last round to this one.
+    fn span_to_fill(&self, series: &Paired) -> Range<i64> {
+        let overlap = if self.job.mode == Mode::Repair { series.interval().0 } else { 0 };
+        self.job.span.start.max(self.window.start - overlap)..self.window.end
     }
 
     /// Returns for each missing sample why it must not be written, if it must not.

@@ -61,6 +61,8 @@ struct Strangers<'s> {
 /// The target, or `None` for all, and then the metric, the side, its stored scrape and the interval.
 type EdgeKey<'k> = (Option<Option<usize>>, &'k str, Side, i64, Interval);
 
+type ByTarget<'b> = BTreeMap<Option<usize>, Vec<(&'b Labels, &'b Paired)>>;
+
 pub struct Prover<'p> {
     job: &'p Job,
     sender: &'p Sender,
@@ -68,7 +70,7 @@ pub struct Prover<'p> {
     scrapes: &'p Scrapes,
     now: i64,
     /// The view's series by metric and target.
-    groups: BTreeMap<&'p str, BTreeMap<Option<usize>, Vec<(&'p Labels, &'p Paired)>>>,
+    groups: BTreeMap<&'p str, ByTarget<'p>>,
     strangers: Strangers<'p>,
     stranger_scrapes: Strangers<'p>,
     newest_stored: i64,
@@ -253,10 +255,11 @@ impl<'p> Prover<'p> {
 
     /// Returns whether several shards record a rule under one name, and nothing shows whose result is stored.
     fn is_shard_unclear(&self, Hole { series, target, around, .. }: &Hole<'_>) -> bool {
+        let is_stored = !series.stored.is_empty();
+        let mut others =
+            (0..series.own.len()).filter(|it| is_stored || !series.own[*it].is_empty());
         target.is_none()
-            && series
-                .replicas()
-                .any(|one| series.replicas().any(|other| !self.scrapes.are_peers(one, other)))
+            && others.any(|other| series.replicas().any(|it| !self.scrapes.are_peers(it, other)))
             && around.iter().flatten().all(|it| series.owner(it).is_none())
     }
 
@@ -299,10 +302,10 @@ impl<'p> Prover<'p> {
             None => edges.is_some() || self.scrapes.stored(pick.replica).is_empty(),
         };
         // Before its first stored scrape, a sender may have had other external labels.
-        let is_sender_stored = !self.sender.is_unknown
-            && self.scrapes.stored(pick.replica).first().is_none_or(|it| *it < time)
-            && (!self.scrapes.stored(pick.replica).is_empty()
-                || target.is_none_or(|it| it.rounds.is_empty()));
+        let is_sender_stored = match self.scrapes.stored(pick.replica).first() {
+            Some(first) => *first < time,
+            None => !self.sender.is_unknown && !self.scrapes.is_up_sent(),
+        };
         // An earlier run has filled `up`, so a stored scrape is no reason to doubt a metric that the user names.
         let is_ordered = self.job.new_series.is_some()
             && self.job.selection.equalities().metric() == hole.series.origins[0].labels.metric();
@@ -311,6 +314,7 @@ impl<'p> Prover<'p> {
             Some(Reason::OtherName)
         } else if evidence == Evidence::Agrees
             && !is_skipped
+            && (is_scrape_missing || !hole.series.stored.is_empty())
             && self.has_earlier_edge(hole, pick, edges.as_ref())
         {
             None

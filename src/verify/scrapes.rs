@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::absence::{Absence, Purpose};
+use super::absence::{Absence, Purpose, is_rule_like};
 use super::rounds::{Interval, Pick, fill};
 use super::senders::Sender;
 use super::series::{
@@ -208,6 +208,14 @@ impl Scrapes {
         let is_preferred_to = |other: usize| match [pick.replica, other]
             .map(|it| self.chosen_near(it, time, round))
         {
+            _ if metric != UP
+                && target
+                    .and_then(|it| it.scrape_near(time))
+                    .is_some_and(|it| it.replica == Some(pick.replica))
+                && !is_rule_like(metric) =>
+            {
+                true
+            }
             // All rules of a sender follow one replica, or an alert would be pending and firing at once.
             [own, others] if metric != UP && own + others > 0 => {
                 (own, other) > (others, pick.replica)
@@ -257,6 +265,10 @@ impl Scrapes {
         };
         let candidates = self.by_address.get(&address_of(labels))?;
         candidates.iter().max_by_key(|it| agreement(&it.0)).map(|it| it.1)
+    }
+
+    pub fn is_up_sent(&self) -> bool {
+        self.replicas.iter().any(|it| !it.chosen.is_empty())
     }
 
     pub fn are_peers(&self, one: usize, other: usize) -> bool {

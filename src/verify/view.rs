@@ -8,12 +8,7 @@ use super::job::Job;
 use super::rounds::{Interval, Pick, owner};
 use super::selector::{Matcher, Selector};
 use super::senders::Sender;
-use super::series::{Histogram, Labels, MINUTE_MS, NAME, Sample, Series, neighbours, within};
-
-/// The median distance of so few samples may span a gap.
-const FEW_SAMPLES: usize = 3;
-/// A longer step of all replicas is a break in the series, and no changed interval.
-const INTERVAL_MS_MAX: i64 = 15 * MINUTE_MS;
+use super::series::{Histogram, Labels, NAME, Sample, Series, within};
 
 #[derive(Debug, Default)]
 pub struct View {
@@ -263,106 +258,6 @@ impl Paired {
     /// Returns the replica that has a stored sample.
     pub fn owner(&self, stored: &Sample) -> Option<usize> {
         owner(stored, &self.stored, &self.own)
-    }
-
-    /// Returns the interval, if a replica has enough samples to show it.
-    pub fn own_interval(&self, sender: &Sender) -> Option<Interval> {
-        self.likely_interval(sender).filter(|it| it.1 > FEW_SAMPLES).map(|it| it.0)
-    }
-
-    /// Returns the interval, and the number of samples that show it. The stored replica's counts, or
-    /// else that of its peer with the most samples: another shard may evaluate a rule more often.
-    pub fn likely_interval(&self, sender: &Sender) -> Option<(Interval, usize)> {
-        let stored = self.stored.first().and_then(|it| self.owner(it));
-        let shard = stored.or_else(|| self.replicas().min_by_key(|it| self.own[*it].len()))?;
-        let peers = self.replicas().filter(|it| sender.peers[shard][*it]);
-        let rank = |it: &usize| {
-            (Some(*it) == stored && self.own[*it].len() > FEW_SAMPLES, self.own[*it].len())
-        };
-        let own = &self.own[peers.max_by_key(rank)?];
-        Some((Interval::of(own.iter().map(|it| it.time))?, own.len()))
-    }
-
-    pub fn interval(&self) -> Interval {
-        self.interval.unwrap_or(Interval::DEFAULT)
-    }
-
-    /// Notes whether the interval has changed, as after a reload with another `scrape_interval`.
-    pub fn find_runs(&mut self) {
-        let Some(Interval(usual)) = self.interval else { return };
-        self.runs = self.own.iter().map(|it| Interval::runs(it)).collect();
-        if self.runs.iter().flatten().all(|it| (it.1.0 - usual).abs() < usual / 10) {
-            self.runs = Vec::new();
-        }
-    }
-
-    /// Returns the interval at a time. If all replicas take longer steps there, it has just changed.
-    pub fn interval_at(&self, time: i64) -> Interval {
-        let steps = |own: &Vec<Sample>| {
-            let ([before, at], after) = (neighbours(own, time), neighbours(own, time + 1)[1]);
-            let step = |from: Option<&Sample>, to: Option<&Sample>| Some(to?.time - from?.time);
-            [step(before, at), step(at, after).filter(|it| *it > 0)]
-        };
-        let all = || self.own.iter().flat_map(steps).flatten();
-        // One replica's first long step begins with the sample that ends its last short one.
-        let is_common = |step: &i64| {
-            let has_it = |own| steps(own).iter().flatten().any(|it| Interval(*it).is_about(*step));
-            self.replicas().count() > 1 && self.replicas().all(|it| has_it(&self.own[it]))
-        };
-        let shortest = all().filter(is_common).max().or(all().min()).unwrap_or(0);
-        let of_run = self.interval_of_run(time);
-        if of_run.is_gap(0, shortest) && shortest <= INTERVAL_MS_MAX {
-            Interval(shortest)
-        } else {
-            of_run
-        }
-    }
-
-    /// Returns the shortest step that any replica has taken near a time, or else the interval.
-    pub fn shortest_step(&self, time: i64) -> Interval {
-        let interval = self.interval_of_run(time);
-        let near = time - 2 * interval.0..time + 2 * interval.0;
-        let steps = self
-            .own
-            .iter()
-            .flat_map(|it| within(it, &near).windows(2))
-            .map(|it| it[1].time - it[0].time);
-        steps.filter(|it| *it > 0).map(Interval).fold(interval, Interval::min)
-    }
-
-    /// Returns the stored replica's interval around a time, or else any. Near a change the longer one counts.
-    fn interval_of_run(&self, time: i64) -> Interval {
-        if self.runs.is_empty() {
-            return self.interval();
-        }
-        let covering = |runs: &Vec<(Range<i64>, Interval)>| {
-            let covers = |(span, Interval(step)): &&(Range<i64>, Interval)| {
-                (span.start - step..span.end + step).contains(&time)
-            };
-            runs.iter().filter(covers).map(|it| it.1).max()
-        };
-        let stored =
-            neighbours(&self.stored, time).into_iter().flatten().find_map(|it| self.owner(it));
-        let beside = |runs: &Vec<(Range<i64>, Interval)>| {
-            let next = runs.partition_point(|it| it.0.start < time);
-            runs[next.saturating_sub(1)..]
-                .iter()
-                .take(if next == 0 { 1 } else { 2 })
-                .map(|it| it.1)
-                .max()
-        };
-        let of_stored = stored.map(|it| &self.runs[it]);
-        of_stored
-            .and_then(covering)
-            .or_else(|| self.runs.iter().filter_map(covering).max().max(of_stored.and_then(beside)))
-            .or_else(|| self.runs.iter().filter_map(beside).max())
-            .unwrap_or(self.interval())
-    }
-
-    /// Returns the times of the replicas' samples in a span whose round has no stored sample.
-    pub fn uncovered(&self, span: &Range<i64>) -> impl Iterator<Item = i64> {
-        let times = self.own.iter().flat_map(move |it| within(it, span)).map(|it| it.time);
-        times.filter(|it| within(&self.stored, &self.interval_of_run(*it).round_of(*it)).is_empty())
     }
 }
 

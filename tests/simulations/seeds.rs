@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use crate::rates::Tally;
 
 /// Without `all-tests` a world runs one in so many of its seeds, for they take ten times as long unoptimised.
-const ONE_IN: u64 = if cfg!(feature = "all-tests") { 1 } else { 150 };
+pub const ONE_IN: u64 = if cfg!(feature = "all-tests") { 1 } else { 150 };
 
 /// A simulation, as its environment variables and its command name it.
 pub struct Seeds {

@@ -71,10 +71,16 @@ impl<'j> Judge<'j> {
         let is_kept = |it: &&(Sample, usize, bool)| {
             it.0.time >= self.world.pairs[series.pair].kept_from[it.1]
         };
+        let shows_scrape = |it: &&(Sample, usize, bool)| {
+            series.up.is_none_or(|up| {
+                self.world.series[up].sent.iter().all(|up| up.2 || up.0.time != it.0.time)
+            })
+        };
         let traces = series
             .sent
             .iter()
             .filter(is_kept)
+            .filter(shows_scrape)
             .filter(|it| it.2 && self.world.name_at(series, it.0.time) == then);
         self.by_shown_rules += 1;
         match traces.count() {

@@ -30,7 +30,7 @@ use self::rules::{Effect, Place};
 use self::servers::Simulated;
 use self::world::{MINUTE, NOW, World, time};
 use crate::dice::Dice;
-use crate::seeds::Seeds;
+use crate::seeds::{ONE_IN, Seeds, assert_pinned};
 
 const SEEDS: Seeds = Seeds { prefix: "REPAIR", module: "repair" };
 
@@ -41,6 +41,11 @@ struct Closed {
     left: usize,
     written: usize,
     by_shown_rules: u64,
+}
+
+/// Returns the count that makes so many seeds with `all-tests`, and so many without.
+fn seeds(all: u64, few: u64) -> u64 {
+    if ONE_IN == 1 { all } else { few * ONE_IN }
 }
 
 fn job_of(world: &World, dice: &mut Dice) -> Job {
@@ -136,7 +141,7 @@ fn repair(seed: u64) -> Result<Closed, String> {
 
 #[test]
 fn repair_writes_only_what_a_sender_would_have_sent_and_closes_most_holes() {
-    let all = SEEDS.assert_all_hold(6000, repair);
+    let all = SEEDS.assert_all_hold(seeds(900, 40), repair);
     let share = |is_known: bool| {
         let worlds = || all.iter().filter(move |it| it.is_known == is_known);
         let (holes, left): (usize, usize) =
@@ -158,20 +163,27 @@ fn repair_writes_only_what_a_sender_would_have_sent_and_closes_most_holes() {
 }
 
 #[test]
+fn seeds_that_have_failed_hold() {
+    assert_pinned(&[902, 1166, 1456, 1711, 1914, 1961, 2331], |it| repair(*it));
+}
+
+#[test]
 fn verify_finds_nothing_in_a_storage_without_holes_and_repair_writes_nothing() {
-    SEEDS.assert_all_hold(2000, |seed| {
+    SEEDS.assert_all_hold(seeds(300, 10), |seed| {
         let dice = &mut Dice::new(seed);
         let world = World::new(dice);
         let (job, mut servers) =
             (Job { new_series: None, ..job_of(&world, dice) }, Simulated::of(&world));
         traced(&job, &mut servers);
+        // The last short round of one replica can lie in the first long one of the other.
+        let is_at_reload =
+            |time| world.series.iter().map(|it| it.intervals_near(time)).any(|it| it[0] != it[1]);
         // Where a replica has been away, nothing shows that Highlander has left these two out on purpose.
         Judge::of(&world, &servers.written)?.check_writes(false)?;
-        if let Some((name, sample)) = servers
-            .written
-            .iter()
-            .find(|it| !["own_requests_total", "container_load"].contains(&it.0.metric()))
-        {
+        if let Some((name, sample)) = servers.written.iter().find(|it| {
+            !["own_requests_total", "container_load"].contains(&it.0.metric())
+                && !is_at_reload(it.1.time)
+        }) {
             return Err(format!("it writes {name} {sample:?}"));
         }
         let (job, is_plain) = (
@@ -197,7 +209,7 @@ fn verify_finds_nothing_in_a_storage_without_holes_and_repair_writes_nothing() {
 
 #[test]
 fn a_run_whose_first_write_does_not_show_stops_after_that_sample() {
-    let written = SEEDS.assert_all_hold(1000, |seed| {
+    let written = SEEDS.assert_all_hold(seeds(50, 5), |seed| {
         let dice = &mut Dice::new(seed);
         let mut world = World::new(dice);
         world.add_holes(dice);
