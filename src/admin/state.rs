@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use serde_json::Value;
 
 use crate::admin::peers::Peers;
 use crate::admin::reloads::ReloadStatus;
@@ -133,11 +132,6 @@ pub fn json_text(document: &impl serde::Serialize) -> String {
     }
     let escaped = |sign| if is_raw(sign) { format!("\\u{:04x}", sign as u32) } else { sign.into() };
     text.chars().map(escaped).collect()
-}
-
-/// Returns the items of a JSON array, and none for any other value.
-pub fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 /// Name of a source in status and metrics. A client's port is left out because it changes.

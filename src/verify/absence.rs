@@ -1,4 +1,5 @@
-//! Tells a series that one replica lacks on purpose from one that it has missed, by that replica's scrapes.
+//! Tells a series that one replica lacks on purpose from one that it has missed, by that replica's
+//! scrapes.
 //!
 //! | the sample of another replica | is left out on purpose if this replica |
 //! |---|---|

@@ -45,12 +45,14 @@ pub fn objections(
             Some(stored) => series.owner(stored),
             None => Some(picks[0].replica).filter(|_| !needs_near),
         };
-        // The stored replica's samples go on with its total. They may rise above that of its successor.
+        // The stored replica's samples go on with its total. They may rise above that of its
+        // successor.
         let is_own = |pick: &Pick| {
             let is_above = before.zip(after).is_some_and(|(before, after)| {
                 before.value <= after.value && after.value < pick.sample.value
             });
-            // Highlander lets such a counter pause at a failover, while it stores the rest of the scrapes.
+            // Highlander lets such a counter pause at a failover, while it stores the rest of the
+            // scrapes.
             let is_paused = totals == Totals::Own && after.is_some() && is_scrape_stored(pick);
             Some(pick.replica) == own && (of_after == own || !is_above && !is_paused)
         };
@@ -79,7 +81,8 @@ pub fn objections(
     objections
 }
 
-/// Returns whether a series that is called like a counter, such as `threads_count`, falls on each replica as none does.
+/// Returns whether a series that is called like a counter, such as `threads_count`, falls on each
+/// replica as none does.
 fn is_gauge(series: &Paired) -> bool {
     let falls = |own: &[Sample]| {
         own.windows(2).any(|it| (it[0].value * RESET_SHARE_MAX..it[0].value).contains(&it[1].value))

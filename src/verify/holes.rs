@@ -1,7 +1,7 @@
 //! Finds the samples that the storage lacks of one series.
 //!
-//! A scraped series takes the scrapes that were chosen for its target. A rule's result, and a series
-//! with timestamps of its own, belong to no scrape, and are filled round by round.
+//! A scraped series takes the scrapes that were chosen for its target. A rule's result, and a
+//! series with timestamps of its own, belong to no scrape, and are filled round by round.
 
 use std::ops::Range;
 
@@ -10,7 +10,8 @@ use super::scrapes::{Scrapes, Target};
 use super::series::{Sample, sample_at};
 use super::view::Paired;
 
-/// Returns the samples for the empty rounds within `window`. Those of `near`, which lies around it, are considered too.
+/// Returns the samples for the empty rounds within `window`. Those of `near`, which lies around it,
+/// are considered too.
 pub fn find(series: &Paired, scrapes: &Scrapes, near: &Range<i64>, window: &Range<i64>) -> Filling {
     if series.uncovered(window).next().is_none() {
         return Filling::default();
@@ -61,7 +62,8 @@ fn of_scrapes(
     let mut filled =
         Vec::from_iter(series.stored.iter().copied().chain(chosen.iter().map(|it| it.sample)));
     filled.sort_by_key(|it| it.time);
-    // A good scrape that lacks the series leaves it out on purpose, if a replica can still show that scrape.
+    // A good scrape that lacks the series leaves it out on purpose, if a replica can still show
+    // that scrape.
     let is_absent = |pick: &Pick, _: &[Sample]| {
         let is_good = sample_at(&target.up.own[pick.replica], pick.sample.time)
             .is_some_and(|it| it.value == 1.0);

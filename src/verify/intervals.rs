@@ -1,8 +1,8 @@
 //! The interval of a series, from the replicas' own samples.
 //!
 //! An interval that is too short makes a standby's sample look missing, and `repair` would double
-//! its round. One that is too long hides a hole. A reload from 60 s to 15 s gives both errors if one
-//! interval stands for all samples, so each time has its own.
+//! its round. One that is too long hides a hole. A reload from 60 s to 15 s gives both errors if
+//! one interval stands for all samples, so each time has its own.
 
 use std::ops::Range;
 
@@ -22,8 +22,9 @@ impl Paired {
         self.likely_interval(sender).filter(|it| it.1 > FEW_SAMPLES).map(|it| it.0)
     }
 
-    /// Returns the interval, and the number of samples that show it. The stored replica's counts, or
-    /// else that of its peer with the most samples: another shard may evaluate a rule more often.
+    /// Returns the interval, and the number of samples that show it. The stored replica's counts,
+    /// or else that of its peer with the most samples: another shard may evaluate a rule more
+    /// often.
     pub fn likely_interval(&self, sender: &Sender) -> Option<(Interval, usize)> {
         let stored = self.stored.first().and_then(|it| self.owner(it));
         let shard = stored.or_else(|| self.replicas().min_by_key(|it| self.own[*it].len()))?;
@@ -48,7 +49,8 @@ impl Paired {
         }
     }
 
-    /// Returns the interval at a time. If all replicas take longer steps there, it has just changed.
+    /// Returns the interval at a time. If all replicas take longer steps there, it has just
+    /// changed.
     pub fn interval_at(&self, time: i64) -> Interval {
         let steps = Vec::from_iter(self.replicas().map(|it| steps_around(&self.own[it], time)));
         let all = || steps.iter().flatten().flatten();
@@ -85,7 +87,8 @@ impl Paired {
         steps.filter(|it| *it > 0).map(Interval).fold(interval, Interval::min)
     }
 
-    /// Returns the stored replica's interval around a time, or else any. Near a change the longer one counts.
+    /// Returns the stored replica's interval around a time, or else any. Near a change the longer
+    /// one counts.
     fn interval_of_run(&self, time: i64) -> Interval {
         if self.runs.is_empty() {
             return self.interval();
@@ -124,7 +127,8 @@ impl Paired {
 /// The time between two samples of a replica.
 struct Step {
     length: Interval,
-    /// A step beside it is as long, or has not been read. A break in the series has short ones on both sides.
+    /// A step beside it is as long, or has not been read. A break in the series has short ones on
+    /// both sides.
     may_repeat: bool,
 }
 

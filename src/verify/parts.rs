@@ -14,8 +14,9 @@ use super::senders::Sender;
 use super::series::{INSTANCE, NAME};
 use super::servers::{AnswerSize, Failure, Server, Servers};
 
-/// With half an hour of samples every 15 s, so many series make an answer of 12 MB.
-const PART_SERIES: u64 = 4_000;
+/// With half an hour of samples every 15 s, so many series make an answer of 20 MB. Smaller
+/// parts would take longer, since a server tries each part's range on all values of the label.
+const PART_SERIES: u64 = 7_000;
 /// A part that is too large in spite of its count is split into so many.
 const PIECES_MIN: usize = 4;
 /// The values of a label are rarely even, so a further count is better than more pieces at once.
@@ -58,12 +59,8 @@ impl Splitter<'_> {
                     });
             }
             // Some slack, or uneven pieces would all be split again.
-            if series > PART_SERIES * 3 / 2 {
-                let pieces = self.pieces(
-                    &parts[at].selector,
-                    series.div_ceil(PART_SERIES) as usize,
-                    servers,
-                )?;
+            if series > PART_SERIES * 5 / 4 {
+                let pieces = self.pieces(&parts[at].selector, Some(series), servers)?;
                 pieces.into_iter().for_each(|it| _ = parts.splice(at..=at, it));
             }
         }
@@ -81,7 +78,7 @@ impl Splitter<'_> {
         if parts[at].size == AnswerSize::Largest {
             return Err(Failure::TooLarge(message));
         }
-        match self.pieces(&parts[at].selector, PIECES_MIN, servers)? {
+        match self.pieces(&parts[at].selector, None, servers)? {
             Some(pieces) => _ = parts.splice(at..=at, pieces),
             None => parts[at].size = AnswerSize::Largest,
         }
@@ -92,10 +89,11 @@ impl Splitter<'_> {
         self.sender.replicas.iter().map(|it| Server::Replica(it.0))
     }
 
+    /// Returns `None` if no label can split the selector. `series` is their number, if it is known.
     fn pieces(
         &self,
         selector: &Selector,
-        count: usize,
+        series: Option<u64>,
         servers: &mut dyn Servers,
     ) -> Result<Option<Vec<Part>>, Failure> {
         let mut labels = BTreeSet::new();
@@ -111,7 +109,8 @@ impl Splitter<'_> {
         });
         let mut best: Option<(String, Vec<String>)> = None;
         let mut labels = Vec::from_iter(labels);
-        // A proof looks at all series of a metric and a target. Older servers can't select by a quoted name.
+        // A proof looks at all series of a metric and a target. Older servers can't select by a
+        // quoted name.
         labels.sort_by_key(|it| (it != NAME, it != INSTANCE, !is_plain_name(it)));
         for label in labels {
             let is_good =
@@ -125,12 +124,19 @@ impl Splitter<'_> {
             }
         }
         Ok(best.map(|(label, bounds)| {
-            let count = count.min(PIECES_MAX).min(bounds.len() + 1);
+            let wanted = series.map_or(PIECES_MIN, |it| it.div_ceil(PART_SERIES) as usize);
+            let count = wanted.min(PIECES_MAX).min(bounds.len() + 1);
+            // If nearly each series has a value of its own, the pieces are even.
+            let is_counted =
+                count == wanted && series.is_some_and(|it| it * 9 / 10 <= bounds.len() as u64);
             let bound = |piece: usize| {
                 (0 < piece && piece < count)
                     .then(|| &*bounds[piece * (bounds.len() + 1) / count - 1])
             };
-            let piece = |it| Part::of(selector.with_range(&label, bound(it), bound(it + 1)));
+            let piece = |it| Part {
+                is_counted,
+                ..Part::of(selector.with_range(&label, bound(it), bound(it + 1)))
+            };
             (0..count).map(piece).collect()
         }))
     }
@@ -164,7 +170,8 @@ impl Splitter<'_> {
         let (mut bounds, mut family_end) = (Vec::new(), String::new());
         let sorted = Vec::from_iter(values.iter().filter(|it| selector.allows(label, it)));
         for pair in sorted.windows(2) {
-            // The series of a histogram stay together, also those that a storage makes of a native one.
+            // The series of a histogram stay together, also those that a storage makes of a native
+            // one.
             let histogram =
                 SUFFIXES.iter().find_map(|it| pair[0].strip_suffix(it)).unwrap_or(pair[0]);
             let sum = format!("{histogram}{SUM_SUFFIX}");

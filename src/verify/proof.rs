@@ -25,7 +25,8 @@ use super::view::{Paired, View};
 
 /// A sample so young may be on its way, also behind a newer one.
 const FRESH_MS: i64 = MINUTE_MS;
-/// The time by which a sender's slowest shard, or a sample that Highlander holds, may follow the others.
+/// The time by which a sender's slowest shard, or a sample that Highlander holds, may follow the
+/// others.
 pub const DELAY_MAX_MS: i64 = 3 * MINUTE_MS;
 
 /// The stored scrapes on both sides of rounds that the storage has lost whole.
@@ -58,7 +59,8 @@ struct Strangers<'s> {
     sender: &'s Sender,
 }
 
-/// The target, or `None` for all, and then the metric, the side, its stored scrape and the interval.
+/// The target, or `None` for all, and then the metric, the side, its stored scrape and the
+/// interval.
 type EdgeKey<'k> = (Option<Option<usize>>, &'k str, Side, i64, Interval);
 
 type ByTarget<'b> = BTreeMap<Option<usize>, Vec<(&'b Labels, &'b Paired)>>;
@@ -198,7 +200,8 @@ impl<'p> Prover<'p> {
         hole.target.map(|at| &self.scrapes.targets[at])
     }
 
-    /// Returns whether the storage has another replica's `up` = 0 for the round of a scraped sample.
+    /// Returns whether the storage has another replica's `up` = 0 for the round of a scraped
+    /// sample.
     fn has_failed_scrape(&self, hole: &Hole<'_>, pick: &Pick) -> bool {
         let time = pick.sample.time;
         self.target(hole).is_some_and(|target| {
@@ -222,7 +225,8 @@ impl<'p> Prover<'p> {
 
     fn objection_to_hole(&self, hole: &Hole<'_>) -> Option<Reason> {
         let Hole { name, series, around, span, .. } = hole;
-        // A replica that has lost its disk, or that was not named, leaves samples without an owner too.
+        // A replica that has lost its disk, or that was not named, leaves samples without an owner
+        // too.
         let is_of_other_sender = |stored: &&Sample| {
             let round = series.interval().round_of(stored.time);
             series.owner(stored).is_none()
@@ -253,7 +257,8 @@ impl<'p> Prover<'p> {
         }
     }
 
-    /// Returns whether several shards record a rule under one name, and nothing shows whose result is stored.
+    /// Returns whether several shards record a rule under one name, and nothing shows whose result
+    /// is stored.
     fn is_shard_unclear(&self, Hole { series, target, around, .. }: &Hole<'_>) -> bool {
         let is_stored = !series.stored.is_empty();
         let mut others =
@@ -306,7 +311,8 @@ impl<'p> Prover<'p> {
             Some(first) => *first < time,
             None => !self.sender.is_unknown && !self.scrapes.is_up_sent(),
         };
-        // An earlier run has filled `up`, so a stored scrape is no reason to doubt a metric that the user names.
+        // An earlier run has filled `up`, so a stored scrape is no reason to doubt a metric that
+        // the user names.
         let is_ordered = self.job.new_series.is_some()
             && self.job.selection.equalities().metric() == hole.series.origins[0].labels.metric();
         let evidence = evidence.unwrap_or(Evidence::None);
@@ -333,7 +339,8 @@ impl<'p> Prover<'p> {
         }
     }
 
-    /// Returns whether a replica still has its scrapes from before a hole. Else its silence about a series says nothing.
+    /// Returns whether a replica still has its scrapes from before a hole. Else its silence about a
+    /// series says nothing.
     fn has_earlier_edge(&self, hole: &Hole<'_>, pick: &Pick, edges: Option<&Edges>) -> bool {
         let mut peers =
             (0..hole.series.own.len()).filter(|it| self.scrapes.are_peers(*it, pick.replica));
@@ -344,7 +351,8 @@ impl<'p> Prover<'p> {
             })
     }
 
-    /// Returns whether the storage has a target's `up` under another name, within its hole around a time.
+    /// Returns whether the storage has a target's `up` under another name, within its hole around a
+    /// time.
     fn is_renamed(&mut self, target: usize, time: i64) -> bool {
         let Target { name, up, .. } = &self.scrapes.targets[target];
         let hole = hole_around(&up.stored, time);
@@ -368,7 +376,8 @@ impl<'p> Prover<'p> {
             && (after.is_some() || series.replicas().all(has_ended))
     }
 
-    /// Returns whether each series of a metric that the storage lacks has ended, and has lived only in its hole.
+    /// Returns whether each series of a metric that the storage lacks has ended, and has lived only
+    /// in its hole.
     fn is_brief(&mut self, metric: &'p str) -> bool {
         let is_brief = |series: &Paired| {
             series.uncovered(&self.view.near).max().is_none_or(|time| {
@@ -424,7 +433,8 @@ impl<'p> Prover<'p> {
         Evidence::None
     }
 
-    /// The scrape next to the hole may be torn, so only the one behind it can speak against a series.
+    /// The scrape next to the hole may be torn, so only the one behind it can speak against a
+    /// series.
     fn evidence_of(&self, name: &Labels, series: &Paired, edges: &Edges, side: Side) -> Evidence {
         let edges = &Edges { interval: edges.interval.max(series.interval()), ..edges.clone() };
         let (span, second_round) = (edges.span(side, 0..5), edges.span(side, 1..3));
@@ -480,7 +490,8 @@ impl<'s> Strangers<'s> {
         strangers
     }
 
-    /// Returns whether a stranger of the same metric and target has the time of one of a series' samples.
+    /// Returns whether a stranger of the same metric and target has the time of one of a series'
+    /// samples.
     fn have_times_of(&self, name: &Labels, series: &Paired, span: &Range<i64>) -> bool {
         let Some(by_time) = self.by_time.get(name.metric()) else { return false };
         // The rule of that time may have changed the instance too.

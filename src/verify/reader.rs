@@ -22,7 +22,8 @@ use super::view::{Paired, View};
 
 /// Samples are read this far beyond both ends of a window, to show that the senders have gone on.
 const MARGIN_MS: i64 = DELAY_MAX_MS + MINUTE_MS;
-/// The margins for a series whose few samples don't show its interval. The last suffices for an hour.
+/// The margins for a series whose few samples don't show its interval. The last suffices for an
+/// hour.
 const WIDER_MARGINS_MS: [i64; 2] = [25 * MINUTE_MS, 150 * MINUTE_MS];
 const PROBE_MS: i64 = 5 * MINUTE_MS;
 /// The distance of the probes doubles so often, to three weeks.
@@ -69,7 +70,8 @@ impl Reader<'_> {
         }
     }
 
-    /// `--new-series` needs no stored series beside a hole. It must see scrapes that are stored under former external labels.
+    /// `--new-series` needs no stored series beside a hole. It must see scrapes that are stored
+    /// under former external labels.
     fn looks_at_other_senders(&self) -> bool {
         self.scrapes.is_none() && self.job.new_series.is_some()
     }
@@ -125,7 +127,8 @@ impl Reader<'_> {
         )
     }
 
-    /// Reads on until each series with an empty round has its interval, and two rounds on each side of the window.
+    /// Reads on until each series with an empty round has its interval, and two rounds on each side
+    /// of the window.
     fn widen(
         &self,
         view: &mut View,

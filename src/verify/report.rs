@@ -23,7 +23,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns whether nothing is missing now, except on purpose, and `verify` has found nothing else.
+    /// Returns whether nothing is missing now, except on purpose, and `verify` has found nothing
+    /// else.
     pub fn is_ok(&self, job: &Job) -> bool {
         let is_whole = match job.mode {
             Mode::Verify => self.tally.findings() == 0,

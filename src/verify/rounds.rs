@@ -1,7 +1,7 @@
 //! The rounds of one series: which are empty, which are doubled, and which samples fill them.
 //!
-//! Replicas scrape at different moments, so samples can't be matched one to one. The interval is taken from the
-//! replicas' own samples, and the storage should have one sample in each:
+//! Replicas scrape at different moments, so samples can't be matched one to one. The interval is
+//! taken from the replicas' own samples, and the storage should have one sample in each:
 //!
 //! | finding | meaning |
 //! |---|---|
@@ -17,11 +17,13 @@ use super::series::{Sample, neighbours, within};
 const JITTER_INTERVAL_DIVISOR: i64 = 20;
 /// So many equal distances in a row show an interval. Fewer may be skipped scrapes.
 const RUN_STEPS_MIN: usize = 3;
-/// Equal distances differ by less than a hundredth. Those of an exporter's own timestamps rarely do.
+/// Equal distances differ by less than a hundredth. Those of an exporter's own timestamps rarely
+/// do.
 const RUN_TOLERANCE_DIVISOR: i64 = 100;
 /// VictoriaMetrics keeps about twelve digits of a value.
 const VALUE_TOLERANCE: f64 = 1e-9;
-/// It also keeps one exponent for a block of values, and so only some sixteen digits of the largest.
+/// It also keeps one exponent for a block of values, and so only some sixteen digits of the
+/// largest.
 const BLOCK_TOLERANCE: f64 = 1e-15;
 /// The largest may lie outside the compared time, so a value may be cut at any digit below this.
 const CUT_DIGIT_MAX: f64 = 1e-6;
@@ -203,8 +205,8 @@ fn largest_of(samples: &[Sample]) -> f64 {
     samples.iter().map(|it| it.value.abs()).filter(|it| it.is_finite()).fold(0.0, f64::max)
 }
 
-/// Returns the index of the sample in `all` with the same time and nearly the same value as a stored
-/// one. `largest` is the largest stored magnitude in its series.
+/// Returns the index of the sample in `all` with the same time and nearly the same value as a
+/// stored one. `largest` is the largest stored magnitude in its series.
 fn place_of(stored: &Sample, all: &[Sample], largest: f64) -> Option<usize> {
     let first = all.partition_point(|it| it.time < stored.time);
     let mut same_time = all[first..].iter().take_while(|it| it.time == stored.time);

@@ -3,12 +3,15 @@
 //! A run keeps no state but the storage's, so it can be stopped and repeated. VictoriaMetrics shows
 //! a write only after some seconds, and keeps it twice if it comes twice. So a run
 //!
-//! * writes nothing on what it has read in its first seconds, which an earlier run's writes may lack;
-//! * writes a single sample first, and reads again when that shows. A wrong URL or tenant ends here;
+//! * writes nothing on what it has read in its first seconds, which an earlier run's writes may
+//!   lack;
+//! * writes a single sample first, and reads again when that shows. A wrong URL or tenant ends
+//!   here;
 //! * writes `up` last, so that a window that was broken off still shows as a hole;
 //! * begins the next window only when all writes of this one show;
-//! * looks again at each window that it has changed or left incomplete, until it writes nothing more.
-//!   A later window's writes can prove an earlier one's, and the exit code rests on what was read.
+//! * looks again at each window that it has changed or left incomplete, until it writes nothing
+//!   more. A later window's writes can prove an earlier one's, and the exit code rests on what was
+//!   read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -248,7 +251,8 @@ impl Run<'_> {
         Ok(Next::GoOn)
     }
 
-    /// Takes the steps before a run's first writes, which were decided on what was read at `read_at`.
+    /// Takes the steps before a run's first writes, which were decided on what was read at
+    /// `read_at`.
     fn must_read_again<'s>(
         &mut self,
         sender: &'s Sender,
@@ -256,7 +260,8 @@ impl Run<'_> {
         read_at: i64,
         written: &mut Vec<Written<'s>>,
     ) -> Result<bool, Failure> {
-        // A hole is filled from the replica that is stored before it, so its last sample changes no choice.
+        // A hole is filled from the replica that is stored before it, so its last sample changes no
+        // choice.
         let Some((labels, point)) =
             writes.iter().find_map(|it| Some((&it.labels, it.points.last()?)))
         else {

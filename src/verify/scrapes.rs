@@ -1,4 +1,5 @@
-//! A sender's scrapes around one window, from `up`: which are stored, and which fill the other rounds.
+//! A sender's scrapes around one window, from `up`: which are stored, and which fill the other
+//! rounds.
 //!
 //! Each metric is repaired by itself, yet all series of a target must get the same scrapes. So the
 //! choice is made once, from `up` alone. A round goes to the replica that was stored before it, if
@@ -18,7 +19,8 @@ use super::view::{Paired, View};
 #[derive(Debug, Default)]
 pub struct Scrapes {
     pub targets: Vec<Target>,
-    /// The labels of each target's `up` on the replicas, and its place in `targets`, by job and instance.
+    /// The labels of each target's `up` on the replicas, and its place in `targets`, by job and
+    /// instance.
     by_address: BTreeMap<(String, String), Vec<(Labels, usize)>>,
     replicas: Vec<ReplicaScrapes>,
     /// The times of the scrapes that are missing between two stored ones of their target.
@@ -32,7 +34,8 @@ pub struct Target {
     /// The stored name of its `up`, or its own labels if that is dropped.
     pub name: Labels,
     pub up: Paired,
-    /// One scrape for each round, in the order of time. Empty if the storage gets no `up` of the target.
+    /// One scrape for each round, in the order of time. Empty if the storage gets no `up` of the
+    /// target.
     pub rounds: Vec<Scrape>,
 }
 
@@ -216,7 +219,8 @@ impl Scrapes {
             {
                 true
             }
-            // All rules of a sender follow one replica, or an alert would be pending and firing at once.
+            // All rules of a sender follow one replica, or an alert would be pending and firing at
+            // once.
             [own, others] if metric != UP && own + others > 0 => {
                 (own, other) > (others, pick.replica)
             }
@@ -300,7 +304,8 @@ impl Scrapes {
         &self.replicas[replica].stored
     }
 
-    /// Returns the stored scrapes of a replica's targets around a time, if the storage has lost all between them.
+    /// Returns the stored scrapes of a replica's targets around a time, if the storage has lost all
+    /// between them.
     pub fn outage(&self, replica: usize, time: i64) -> Option<Range<i64>> {
         let ReplicaScrapes { stored, shortest_interval, .. } = &self.replicas[replica];
         let [Some(before), Some(after)] = around(stored, time) else { return None };

@@ -11,7 +11,8 @@ use super::series::{Labels, NAME};
 use crate::relabel::pattern::Pattern;
 use crate::wire::remote_write::selector::{Operator, parse_matchers};
 
-/// Limit on a list of values. Several such lists, percent-encoded, fit the 8 KiB that nginx allows a URL.
+/// Limit on a list of values. Several such lists, percent-encoded, fit the 8 KiB that nginx allows
+/// a URL.
 const LIST_BYTES_MAX: usize = 600;
 /// A range's bound is cut to so many characters, each of which nests its expression once more.
 const BOUND_CHARS_MAX: usize = 120;
@@ -186,7 +187,8 @@ impl fmt::Display for Matcher {
     }
 }
 
-/// Returns an expression for all texts from `bound` on: for `bd`, one of `c` or more, or `b` and then `d` or more.
+/// Returns an expression for all texts from `bound` on: for `bd`, one of `c` or more, or `b` and
+/// then `d` or more.
 fn regex_from(bound: &str) -> String {
     let nest = |rest: String, sign: char| {
         let (up_to_sign, sign) = (format!("[^\\x00-{}]", literal(sign)), literal(sign));

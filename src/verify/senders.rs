@@ -163,7 +163,8 @@ fn peers(
     Ok(all.iter().map(|one| all.iter().map(|other| are_peers(one, other)).collect()).collect())
 }
 
-/// Returns the spans in which to look for witnesses: the ends of the job's span, and then ever further away.
+/// Returns the spans in which to look for witnesses: the ends of the job's span, and then ever
+/// further away.
 fn looks(span: &Range<i64>, now: i64) -> Vec<Range<i64>> {
     let mut ends = vec![span.end, span.start + LOOK_MS];
     for distance in (0..LOOKS).map(|it| LOOK_MS << it) {
@@ -174,7 +175,8 @@ fn looks(span: &Range<i64>, now: i64) -> Vec<Range<i64>> {
     ends.map(|end| end - LOOK_MS..end).collect()
 }
 
-/// Returns a replica of the same sender whose samples are stored. A standby has none of its own there.
+/// Returns a replica of the same sender whose samples are stored. A standby has none of its own
+/// there.
 fn proven_sibling(all: &[Candidate], at: usize) -> Result<Option<&Candidate>, Failure> {
     let proven = |it: &Candidate| it.fit.clone().filter(|it| it.has_samples);
     if proven(&all[at]).is_some() {
@@ -323,7 +325,8 @@ fn unless_too_large(series: Result<Vec<Series>, Failure>) -> Result<Vec<Series>,
     }
 }
 
-/// Explains a stored series as a witness, whose `name` has all labels not yet known as replica labels.
+/// Explains a stored series as a witness, whose `name` has all labels not yet known as replica
+/// labels.
 fn explain(
     naming: &Naming,
     (entry, witness, name): (usize, &Series, &Labels),

@@ -40,7 +40,8 @@ pub struct Paired {
     pub is_unsent: bool,
     /// Settled before samples from far away are added, whose distances would distort it.
     pub interval: Option<Interval>,
-    /// Each replica's spans of one interval. Empty unless the interval has changed, or differs between replicas.
+    /// Each replica's spans of one interval. Empty unless the interval has changed, or differs
+    /// between replicas.
     pub runs: Vec<Vec<(Range<i64>, Interval)>>,
     /// The replicas' rules give the series different names.
     pub is_contested: bool,
@@ -232,7 +233,8 @@ impl Paired {
         (0..self.own.len()).filter(|it| !self.own[*it].is_empty())
     }
 
-    /// Groups samples, which are in the order of time, by the stored samples between which they lie.
+    /// Groups samples, which are in the order of time, by the stored samples between which they
+    /// lie.
     pub fn by_hole<'p>(&self, picks: &'p [Pick]) -> impl Iterator<Item = &'p [Pick]> {
         let hole = |pick: &Pick| self.stored.partition_point(|it| it.time < pick.sample.time);
         picks.chunk_by(move |one, next| hole(one) == hole(next))

@@ -220,13 +220,13 @@ fn it_splits_by_a_label_with_dots() {
 #[test]
 fn the_queries_grow_with_the_data_and_not_with_the_values_of_a_label() {
     let series = || {
-        (0..7000).map(|it| {
+        (0..9000).map(|it| {
             up_with(&[("instance", "a")]).with("__name__", "m").with("user", &it.to_string())
         })
     };
     let [storage, replica] = [(); 2].map(|()| Server::of(series()).start());
     let (code, out, error) = verify_span(&storage, &replica, 60, &["--match", "m"]);
-    assert!(code == Some(0) && out.contains("28,000 stored samples"), "{out}{error}");
+    assert!(code == Some(0) && out.contains("36,000 stored samples"), "{out}{error}");
     assert!(
         replica.got().len() < 40 && error.contains("2 of 2 parts"),
         "{} {error}",

@@ -19,7 +19,7 @@ use crate::wire::http::form;
 use crate::wire::http::url::{Url, redacted};
 use crate::wire::remote_write::snappy;
 
-/// Twice what a part is meant to have. An answer takes about three times its bytes in memory.
+/// Well above what a part is meant to have. An answer takes about three times its bytes in memory.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 const LARGEST_ANSWER_BYTES_MAX: usize = 256 << 20;
 /// Prometheus' default limit for a query.
@@ -185,7 +185,8 @@ impl QueryApi {
         i64::try_from(parse_duration(value.trim_matches('"')).ok()?.0).ok().filter(|it| *it > 0)
     }
 
-    /// Exchanges messages of the remote read protocol. Returns `None` if the server does not offer that.
+    /// Exchanges messages of the remote read protocol. Returns `None` if the server does not offer
+    /// that.
     pub fn remote_read(&mut self, message: &[u8]) -> Option<Vec<u8>> {
         let headers = [
             ("Content-Type", "application/x-protobuf"),

@@ -1,4 +1,5 @@
-//! Gets native histograms by remote read. The query API has their bounds as rounded text, and lacks their schema.
+//! Gets native histograms by remote read. The query API has their bounds as rounded text, and lacks
+//! their schema.
 
 use super::api::QueryApi;
 use super::writer::HISTOGRAM_FIELD;

@@ -1,4 +1,5 @@
-//! The commands themselves: they turn flags into a job, ask the servers about themselves, and print the report.
+//! The commands themselves: they turn flags into a job, ask the servers about themselves, and print
+//! the report.
 
 mod access;
 mod answer;

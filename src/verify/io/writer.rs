@@ -1,4 +1,5 @@
-//! Sends the samples of a repair to an endpoint, by the proxy's own way: with its credentials, TLS and redirects.
+//! Sends the samples of a repair to an endpoint, by the proxy's own way: with its credentials, TLS
+//! and redirects.
 
 use std::future::poll_fn;
 use std::io::{self, Write as _};
@@ -104,7 +105,8 @@ impl Writer {
                         std::mem::take(&mut samples),
                     )?;
                 }
-                // VictoriaMetrics stores a second histogram of one `TimeSeries` under a wrong name, or not at all.
+                // VictoriaMetrics stores a second histogram of one `TimeSeries` under a wrong name,
+                // or not at all.
                 for points in points
                     .chunk_by(|one, next| matches!([one, next], [Point::Float(_), Point::Float(_)]))
                 {

@@ -9,10 +9,12 @@ use super::world::{Kind, Truth, World};
 
 pub struct Judge<'j> {
     world: &'j World,
-    /// For each series of the world, its samples in the storage under whichever name, and whether `repair` wrote them.
+    /// For each series of the world, its samples in the storage under whichever name, and whether
+    /// `repair` wrote them.
     stored: Vec<Vec<Sample>>,
     written: Vec<Vec<(Sample, usize)>>,
-    /// Written samples whose name follows the shown configurations, while another rule was in force.
+    /// Written samples whose name follows the shown configurations, while another rule was in
+    /// force.
     pub by_shown_rules: u64,
 }
 
@@ -59,8 +61,8 @@ impl<'j> Judge<'j> {
         Ok(judge)
     }
 
-    /// No program can know a rule that it is not shown, and that has left no trace between storage and replicas.
-    /// One round is no trace, as a torn scrape at the edge of a hole looks the same.
+    /// No program can know a rule that it is not shown, and that has left no trace between storage
+    /// and replicas. One round is no trace, as a torn scrape at the edge of a hole looks the same.
     fn allow_shown_rules(
         &mut self,
         series: &Truth,
@@ -145,7 +147,8 @@ impl<'j> Judge<'j> {
         Ok(())
     }
 
-    /// Returns the selected rounds that were sent and are not stored, while a replica still has them.
+    /// Returns the selected rounds that were sent and are not stored, while a replica still has
+    /// them.
     pub fn holes(&self, job: &Job) -> Vec<(&Truth, i64)> {
         let mut holes = Vec::new();
         for (series, stored) in self.world.series.iter().zip(&self.stored) {
@@ -160,7 +163,8 @@ impl<'j> Judge<'j> {
                 series.sent.iter().filter(|it| !it.2 && span.contains(&it.0.time))
             {
                 let interval = series.intervals_near(*time)[1];
-                // Another replica's sample of the round can be off by half an interval, and at a series' end by a whole one.
+                // Another replica's sample of the round can be off by half an interval, and at a
+                // series' end by a whole one.
                 let is_empty = match neighbours(stored, *time) {
                     [Some(before), Some(after)] => {
                         (time - before.time).min(after.time - time) > interval * 8 / 10

@@ -1,16 +1,18 @@
 //! `verify` and `repair` between random senders and a storage with random holes.
 //!
 //! A world has clusters and shards, rules that drop and rename and that change meanwhile, targets
-//! that come and go, intervals from 5 s to 10 m that may change, and replicas that were paused or have lost their
-//! disk. Its storage may add a label, show writes late, and limit its answers. A first run may be
-//! killed, and a replica may fail during one. No seed may break these:
+//! that come and go, intervals from 5 s to 10 m that may change, and replicas that were paused or
+//! have lost their disk. Its storage may add a label, show writes late, and limit its answers. A
+//! first run may be killed, and a replica may fail during one. No seed may break these:
 //!
-//! * each written sample is one that its sender would have sent, under that name (`judge.rs` has one allowance);
+//! * each written sample is one that its sender would have sent, under that name (`judge.rs` has
+//!   one allowance);
 //! * no round is doubled, no scrape is torn, and no counter jumps;
 //! * a second run writes nothing;
 //! * exit code 0 means that no hole is left.
 //!
-//! `REPAIR_SEED=7`, or `REPAIR_FROM` and `REPAIR_SEEDS`, choose the seeds. `REPAIR_TRACE=1` prints the reports.
+//! `REPAIR_SEED=7`, or `REPAIR_FROM` and `REPAIR_SEEDS`, choose the seeds. `REPAIR_TRACE=1` prints
+//! the reports.
 
 mod judge;
 mod rules;
@@ -178,7 +180,8 @@ fn verify_finds_nothing_in_a_storage_without_holes_and_repair_writes_nothing() {
         // The last short round of one replica can lie in the first long one of the other.
         let is_at_reload =
             |time| world.series.iter().map(|it| it.intervals_near(time)).any(|it| it[0] != it[1]);
-        // Where a replica has been away, nothing shows that Highlander has left these two out on purpose.
+        // Where a replica has been away, nothing shows that Highlander has left these two out on
+        // purpose.
         Judge::of(&world, &servers.written)?.check_writes(false)?;
         if let Some((name, sample)) = servers.written.iter().find(|it| {
             !["own_requests_total", "container_load"].contains(&it.0.metric())

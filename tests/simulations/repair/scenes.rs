@@ -1,4 +1,5 @@
-//! Single scenes that the random worlds lack. Replica `a` is the stored one, and seconds 1200 to 1500 are lost.
+//! Single scenes that the random worlds lack. Replica `a` is the stored one, and seconds 1200 to
+//! 1500 are lost.
 
 use std::ops::Range;
 

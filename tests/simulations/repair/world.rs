@@ -260,7 +260,8 @@ impl World {
         }
     }
 
-    /// Loses samples of all, of a pair, of a target or of a metric. A sender's shards fail up to 5 s apart.
+    /// Loses samples of all, of a pair, of a target or of a metric. A sender's shards fail up to 5
+    /// s apart.
     pub fn add_holes(&mut self, dice: &mut Dice) {
         for _ in 0..dice.between(1, 3) {
             let (hole, scope, raggedness) =
@@ -345,7 +346,8 @@ impl Pair {
         usize::from(self.failover.contains(&time) && !self.pauses[1].contains(&time))
     }
 
-    /// Chooses as Highlander does: the promoted source's good scrape, else the other's, else a failed one.
+    /// Chooses as Highlander does: the promoted source's good scrape, else the other's, else a
+    /// failed one.
     fn choose(
         &self,
         scrapes: &[Scrapes; 2],
