@@ -96,7 +96,7 @@ impl Interval {
 
     /// Returns whether a sample shows that a round is missing. Unlike [`Interval::is_free`], this
     /// allows that a series starts and ends up to one interval apart in two replicas.
-    fn is_missing(self, stored: &[Sample], time: i64) -> bool {
+    pub fn is_missing(self, stored: &[Sample], time: i64) -> bool {
         match neighbours(stored, time) {
             [Some(other), None] | [None, Some(other)] => {
                 (time - other.time).abs() >= self.0 - self.jitter()

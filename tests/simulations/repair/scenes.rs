@@ -122,6 +122,31 @@ fn a_pod_that_the_standby_has_dropped_later_ends_with_the_stored_replica() {
 }
 
 #[test]
+fn a_standbys_up_just_before_the_first_stored_sample_of_a_series_is_no_hole() {
+    let mut scene = Scene::new(0..0);
+    let has_begun = |replica, second| (second > [1810, 1800][replica]).then_some(1.0);
+    scene.add("up job=job0 instance=new", has_begun);
+    scene.add("work job=job0 instance=new", has_begun);
+    let up = labels("__name__=up job=job0 instance=new");
+    scene
+        .servers
+        .storage
+        .entry(up)
+        .or_default()
+        .insert(0, Sample { time: START + 1_809_000, value: 1.0 });
+    scene
+        .servers
+        .storage
+        .values_mut()
+        .flatten()
+        .chain(scene.servers.replicas[0].values_mut().flatten())
+        .filter(|it| it.time > START + 1_810_000)
+        .for_each(|it| it.time += 3000);
+    (scene.job.mode, scene.job.selection) = (Mode::Verify, Selector::of_metric("work"));
+    assert_eq!(scene.run().tally.findings(), 0);
+}
+
+#[test]
 fn a_label_that_the_storage_does_not_add_after_all_costs_one_sample() {
     let mut scene = Scene::new(0..0);
     let stored = std::mem::take(&mut scene.servers.storage).into_iter();
