@@ -3,7 +3,7 @@
 use super::*;
 use crate::ledger::state::held::Custody;
 
-fn request_of(scene: &mut Scene, source: SourceId, samples: &[Sample]) -> Option<Batch> {
+pub fn request_of(scene: &mut Scene, source: SourceId, samples: &[Sample]) -> Option<Batch> {
     match scene.ledger.on_request(source, samples, scene.now) {
         Admission::Taken { batch, .. } => batch,
         refused => panic!("{samples:?} are {refused:?}"),
@@ -367,4 +367,21 @@ fn a_large_standbys_backlog_stays_a_round_ahead_of_the_promoted_source() {
         assert_eq!(scene.deliver(A, &thousand(request, 32)), 1000);
     }
     assert!(is_taken(&mut scene, 1, 52));
+}
+
+#[test]
+fn a_standbys_scrape_just_before_a_targets_failed_first_one_is_filled_whole() {
+    let mut scene = Scene::empty();
+    let steady = |second| Sample { target: TargetId(2), series: SeriesId(3), ..up(second) };
+    for second in (0..160).step_by(16) {
+        scene.deliver(A, &[steady(second)]);
+        scene.deliver(B, &[steady(second + 4)]);
+        if second >= 64 {
+            scene.deliver(B, &[scraped(2, second + 6), up(second + 6)]);
+            let good = [scraped(2, second + 8), up(second + 8)];
+            let failed = [Sample { kind: Kind::Down, ..up(second + 8) }];
+            scene.deliver(A, if second == 64 { &failed } else { &good });
+        }
+    }
+    assert_eq!(scene.counts(B).filled, 2, "the series and its up");
 }

@@ -166,7 +166,11 @@ impl Scrapes {
         let is_open =
             question.stored.is_some_and(|it| !it.is_marker() && it.source() != question.better);
         // Two sources discover a target at the same moment, and scrape it up to a round apart.
-        if !is_open && (log.began - interval.ms..log.began).contains(&time) {
+        // If the better source's first scrape fails, the standby's `up` takes its round, and so must
+        // the rest of that scrape.
+        let is_replaced = log.began - time <= interval.half()
+            && log.stretches.iter().all(|it| it.first != log.began);
+        if !is_open && !is_replaced && (log.began - interval.ms..log.began).contains(&time) {
             return Presence::Scraped { resumed: None };
         }
         let (newest, kind) = log.newest();
