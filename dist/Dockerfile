@@ -20,6 +20,8 @@ COPY --from=build /out/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /out/highlander /out/licenses.txt /
 # /var/lib/highlander, for `state` and queues. A volume mounted there takes over its owner.
 COPY --from=build --chown=65532:65532 /out/state /var/lib
+# The default hold directory is made there.
+ENV STATE_DIRECTORY=/var/lib/highlander
 # A number, because the image has no /etc/passwd; Kubernetes' runAsNonRoot needs one too.
 USER 65532:65532
 # Data, the admin listener, and the datagrams of a cluster.

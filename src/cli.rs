@@ -161,7 +161,7 @@ pub struct Cli {
     #[argh(option, arg_name = "size")]
     pub hold_memory: Option<String>,
 
-    /// folder in which held requests outlive the process (default: none)
+    /// folder in which held requests outlive the process, or none; its own is below ~/.local/state (default: its own)
     #[argh(option, arg_name = "folder")]
     pub hold_dir: Option<String>,
 

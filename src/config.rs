@@ -48,6 +48,7 @@ use crate::runtime::driver::DriverChoice;
 use crate::runtime::log::{Format, Level};
 use crate::runtime::process::memory_limit;
 use crate::wire::http::rewrite::EndpointPath;
+use crate::wire::http::storage_path::Purpose;
 use crate::wire::http::url::{Url, UrlFault, redacted};
 use address::{ADMIN_PORT, PORT, address};
 pub use cluster::Cluster;
@@ -55,6 +56,7 @@ use endpoint::{EndpointSetting, TIMEOUT};
 use faults::Faults;
 use file::ConfigFile;
 use queue::Delivery;
+use relabel::Occasion;
 pub use tls::TlsSettingFault;
 
 /// Listener for metrics, health checks and operator commands.
@@ -63,6 +65,15 @@ pub struct Admin {
     pub address: SocketAddr,
     /// File with the access rules, see [`web`]; without one everybody has access.
     pub web: Option<PathBuf>,
+}
+
+/// `--hold-dir`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HoldDirSetting {
+    /// The program chooses a directory, if it has use for one.
+    Own,
+    None,
+    At(PathBuf),
 }
 
 /// All validated settings, from the command line and the configuration file.
@@ -95,7 +106,7 @@ pub struct Config {
     /// Memory for ledgers and held requests.
     pub hold_bytes_max: usize,
     /// Folder in which held requests outlive the process.
-    pub hold_dir: Option<PathBuf>,
+    pub hold_dir: HoldDirSetting,
     pub hold_dir_bytes_max: usize,
     /// Size limit of a decompressed body.
     pub decoded_bytes_max: usize,
@@ -129,15 +140,24 @@ impl Config {
     /// Reads the command line and the file that it names; flags win over the file. On failure,
     /// returns every fault, with its flag or its line in the file.
     pub fn from_cli(flags: &Cli) -> Result<Config, Vec<String>> {
-        Config::read(flags, random_id).map_err(sanitize_errors)
+        Config::read(flags, Occasion::Start, random_id).map_err(sanitize_errors)
+    }
+
+    /// Like [`Config::from_cli`], and also refuses what a start would only ignore.
+    pub fn checked(flags: &Cli) -> Result<Config, Vec<String>> {
+        Config::read(flags, Occasion::Check, random_id).map_err(sanitize_errors)
     }
 
     /// Reads the configuration again for a reload. A generated instance ID is kept.
     pub fn read_again(&self, flags: &Cli) -> Result<Config, Vec<String>> {
-        Config::read(flags, || self.instance_id.clone()).map_err(sanitize_errors)
+        Config::read(flags, Occasion::Check, || self.instance_id.clone()).map_err(sanitize_errors)
     }
 
-    fn read(flags: &Cli, unnamed: impl FnOnce() -> String) -> Result<Config, Vec<String>> {
+    fn read(
+        flags: &Cli,
+        occasion: Occasion,
+        unnamed: impl FnOnce() -> String,
+    ) -> Result<Config, Vec<String>> {
         let mut faults = Faults::of_file(flags.config.as_deref().unwrap_or_default());
         let file = flags.config.as_deref().and_then(|path| ConfigFile::open(path, &mut faults));
         let mut cli = flags.clone();
@@ -188,7 +208,13 @@ impl Config {
                 // The other half is for requests in flight, the label cache and the allocator.
                 memory_limit().map_or(HOLD_BYTES_MAX, |it| HOLD_BYTES_MAX.min(it / 2)),
             ),
-            hold_dir: cli.hold_dir.as_ref().map(PathBuf::from),
+            hold_dir: match cli.hold_dir.as_deref() {
+                None => HoldDirSetting::Own,
+                Some(text) if ["none", "off"].contains(&&*text.trim().to_lowercase()) => {
+                    HoldDirSetting::None
+                }
+                Some(path) => HoldDirSetting::At(path.into()),
+            },
             hold_dir_bytes_max: faults.size(
                 "--hold-dir-size",
                 &cli.hold_dir_size,
@@ -283,6 +309,13 @@ impl Config {
                 ("--max-decoded", config.decoded_bytes_max),
             ],
         );
+        for (index, endpoint) in config.endpoints.iter_mut().enumerate() {
+            let rules = (&*format!("remote_write[{index}]"), &mut endpoint.relabel_rules);
+            let warnings =
+                relabel::check_replica_labels(rules, &cli.replica_labels, (occasion, &mut faults));
+            config.odd_settings.extend(warnings);
+        }
+        warn_of_direct_endpoints(&config.endpoints, &mut faults);
         config.warnings = [faults.warnings(), config.odd_settings.clone()].concat();
         if faults.are_none() { Ok(config) } else { Err(faults.into_all()) }
     }
@@ -295,6 +328,17 @@ impl Config {
                 format!("{} (queued in {})", endpoint.url, queue.dir.display())
             }
         })
+    }
+}
+
+fn warn_of_direct_endpoints(endpoints: &[EndpointSetting], faults: &mut Faults) {
+    let direct = endpoints.iter().filter(|it| it.delivery == Delivery::Direct);
+    if let names @ [_, _, ..] = &Vec::from_iter(direct.map(|it| format!("'{}'", it.name)))[..] {
+        faults.warn(format!(
+            "the endpoints {} have no queue, so one that is slow, down or rate-limited delays the \
+             others. To end this, give it 'delivery: queued' and a queue.dir",
+            names.join(", ")
+        ));
     }
 }
 
@@ -369,13 +413,15 @@ fn refuse_clashes(config: &Config, url_of: impl Fn(usize) -> String, faults: &mu
 
 /// Checks `--hold-dir` and `--hold-dir-size`, and adds a fault for each problem.
 fn refuse_hold_dir(config: &Config, cli: &Cli, faults: &mut Faults) {
-    let Some(dir) = &config.hold_dir else {
+    if config.hold_dir == HoldDirSetting::None {
         if cli.hold_dir_size.is_some() {
-            faults.add("--hold-dir-size", "is for a --hold-dir");
+            faults.add("--hold-dir-size", "has no effect with --hold-dir none");
         }
         return;
-    };
-    if let Err(why) = paths::judge_hold_dir(dir, &config.endpoints) {
+    }
+    if let HoldDirSetting::At(dir) = &config.hold_dir
+        && let Err(why) = paths::judge_hold_dir(dir, &config.endpoints)
+    {
         faults.add("--hold-dir", why);
     }
     if config.hold_dir_bytes_max / 2 < config.body_bytes_max {
@@ -484,11 +530,6 @@ fn endpoints(
     written
 }
 
-/// Ends of the storages' write paths. A `--remote` with one is copied from a `remote_write` entry, and
-/// the sender's path must not be appended.
-const WRITE_PATH_ENDS: [&str; 5] =
-    ["/api/v1/write", "/api/v1/push", "/api/v1/receive", "/api/v1/remote_write", "/api/prom/push"];
-
 /// Parses `--remote` into an endpoint with default settings.
 fn remote(text: Option<&str>, faults: &mut Faults) -> EndpointSetting {
     let text = text.unwrap_or("http://localhost:9090").trim();
@@ -498,7 +539,8 @@ fn remote(text: Option<&str>, faults: &mut Faults) -> EndpointSetting {
     let why = match Url::parse(text) {
         Ok(url) => {
             let path = url.path.trim_end_matches('/');
-            let path = match WRITE_PATH_ENDS.iter().any(|end| path.ends_with(end)) {
+            // A whole write path is copied from a `remote_write` entry, and gets no sender's path.
+            let path = match Purpose::RemoteWrite.ends().any(|end| path.ends_with(end)) {
                 true => EndpointPath::Fixed(path.into()),
                 false => EndpointPath::Prefix(path.into()),
             };

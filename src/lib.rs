@@ -24,7 +24,7 @@
 //!
 //! 1. **Acknowledged means placed.** A 2xx is sent only when each sample of the request has been
 //!    acknowledged by the endpoints, is held, or is covered by a better source's scrape. Held
-//!    requests survive a crash only in the [`journal`]: with `--hold-dir`, or on the next leader.
+//!    requests survive a crash only in the [`journal`]: in `--hold-dir`, or on the next leader.
 //! 2. **In order.** A standby's sample is not sent after a newer one of its series, unless the
 //!    endpoints are configured to accept that. About the promoted source's, the storage decides.
 //! 3. **Bounded.** Every buffer has a limit ([`base::limits`]). At a limit the response is 503 with
@@ -34,7 +34,7 @@
 //!    parameters. A body is re-encoded only to remove replica labels, to [`relabel`] it, to send a part of
 //!    it, or for an endpoint that refuses zstd, version 2.0 or an invalid series ([`upstream`]).
 //! 5. **Any payload.** The election works for any HTTP request. Requests that are not remote write
-//!    are forwarded only for the promoted source.
+//!    are forwarded only for the promoted source. A query has no source, and is always passed on.
 //!
 //! # Glossary
 //!

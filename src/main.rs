@@ -9,7 +9,7 @@ use highlander::base::limits::MESSAGE_BYTES_MAX;
 use highlander::base::text::{plain, shortened};
 use highlander::cli::{Cli, Command, Exit};
 use highlander::config::Config;
-use highlander::server::StartWatch;
+use highlander::server::{StartWatch, StateHome};
 use highlander::{ctl, demo, server, verify};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -85,7 +85,8 @@ fn serve(cli: &Cli, watch: &Arc<StartWatch>) -> ExitCode {
     // This thread is busy while it reads `--hold-dir`, so another one notices a stop signal.
     let (early_handle, watching) = (early_stops.handle(), watch.clone());
     std::thread::spawn(move || early_stops.forever().for_each(|_| watching.on_stop_requested()));
-    let started = server::start_with(config, Box::new(read), watch);
+    let home = StateHome::of(|name| std::env::var_os(name));
+    let started = server::start_with(config, Box::new(read), watch, Some(home));
     early_handle.close();
     let running = match started {
         Ok(running) => running,
@@ -117,7 +118,7 @@ fn serve(cli: &Cli, watch: &Arc<StartWatch>) -> ExitCode {
 
 /// Faults begin with file and line, where an editor looks for them.
 fn check(file: &str, cli: &Cli) -> ExitCode {
-    match Config::from_cli(&Cli { config: Some(file.to_owned()), ..cli.clone() }) {
+    match Config::checked(&Cli { config: Some(file.to_owned()), ..cli.clone() }) {
         Ok(config) => {
             for warning in &config.warnings {
                 print_error(warning);

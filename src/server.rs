@@ -4,18 +4,18 @@ mod changes;
 mod cluster_setup;
 pub mod endpoint_registry;
 mod failed_starts;
+mod hold_setup;
 mod listener_access;
-mod loss_file;
+mod own_hold_dir;
 mod queues;
 mod reload;
+mod saved_files;
 mod start_error;
 mod thread_settings;
 
 use std::collections::{BTreeSet, HashMap};
-use std::fs::DirBuilder;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
@@ -39,7 +39,6 @@ use crate::election::group_state::{GroupRegistry, ReservedPromotions};
 use crate::election::io::state_file::StateFile;
 use crate::election::progress::GroupProgress;
 use crate::election::source::GroupName;
-use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
 use crate::journal::io::writer::WriterThread;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::memory::HoldMemory;
@@ -49,7 +48,6 @@ use crate::proxy::acceptor::{self, Acceptor};
 use crate::proxy::inheriting;
 use crate::proxy::ticker::{self, Ticker};
 use crate::proxy::worker::{self, Worker, WorkerSettings};
-use crate::queue::io::disk::LockedDir;
 use crate::runtime::clock::Clock;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
@@ -59,9 +57,11 @@ use crate::wire::remote_write::series::SeriesHasher;
 
 use cluster_setup::{ClusterSetup, cluster_setup};
 use endpoint_registry::{EndpointRegistry, SharedCoreSettings};
-use failed_starts::RecoveryGuard;
 pub use failed_starts::StartWatch;
+use hold_setup::HoldSetup;
 use listener_access::SourceAccess;
+use own_hold_dir::OwnHoldDir;
+pub use own_hold_dir::StateHome;
 pub use reload::ReadConfig;
 use reload::{ReloadState, Reloader};
 pub use start_error::StartError;
@@ -83,16 +83,18 @@ pub struct RunningServer {
     reloader: Arc<Reloader>,
     /// The thread that writes the journal to `--hold-dir`.
     hold_dir: Option<WriterThread>,
-    loss_file: Option<loss_file::LossFileThread>,
+    saved_files: Vec<saved_files::FileThread>,
+    own_hold_dir: Option<OwnHoldDir>,
 }
 
-/// Starts a server that can't reload its configuration. Returns when it takes connections.
+/// Starts a server that can't reload its configuration, and chooses no hold directory of its own.
+/// Returns when it takes connections.
 pub fn start(config: Config) -> Result<RunningServer, StartError> {
-    start_with(config, reload::not_reloadable(), &Arc::default())
+    start_with(config, reload::not_reloadable(), &Arc::default(), None)
 }
 
 /// Starts a server that reloads its configuration with `read`. Returns when it takes connections.
-/// The caller reports panics and stop signals to `watch`.
+/// The caller reports panics and stop signals to `watch`. The default hold directory is below `home`.
 ///
 /// One long function, because the order of its steps matters: listeners are bound before anything
 /// runs, and each thread starts after those that it needs.
@@ -100,6 +102,7 @@ pub fn start_with(
     config: Config,
     read: ReadConfig,
     watch: &Arc<StartWatch>,
+    home: Option<StateHome>,
 ) -> Result<RunningServer, StartError> {
     let log = Log::start(config.log_level, config.log_format).map_err(StartError::Thread)?;
     let bound = config.listen.iter().map(|address| bind(*address));
@@ -130,7 +133,9 @@ pub fn start_with(
     let groups = groups.with_reserved(reserved_groups(&state, clock));
     let groups = groups.with_progress(progress_before(&state, config.health_tick));
     let groups = Arc::new(if cluster.is_some() { groups.without_leader() } else { groups });
-    let (hold_dir, mut recovery) = open_hold_dir(&config, &groups, watch, clock, &log)?.unzip();
+    let HoldSetup { path: hold_path, opened, own: own_hold_dir, why_missing } =
+        HoldSetup::open(&config, home.as_ref(), &groups, watch, (clock, &log))?;
+    let (hold_dir, mut recovery) = opened.unzip();
     let (hold_dir, inherited, hold_dir_space) =
         hold_dir.map(|it| (Some(it.dir), it.records, Some(it.space))).unwrap_or_default();
     let ledgers = Arc::new(LedgerRegistry::new(LedgerContext {
@@ -145,8 +150,9 @@ pub fn start_with(
         log: log.clone(),
     }));
     let losses = &ledgers.context.losses;
-    let loss_file = config.hold_dir.as_ref().map(|dir| loss_file::start(dir, losses.clone(), &log));
-    let loss_file = loss_file.transpose().map_err(StartError::Thread)?;
+    let saved = (losses.clone(), groups.clone());
+    let saved_files = hold_path.map(|dir| saved_files::start(&dir, saved, clock.now(), &log));
+    let saved_files = saved_files.transpose().map_err(StartError::Thread)?.unwrap_or_default();
     if let Some(loss) = recovery.as_mut().and_then(|it| it.loss.take()) {
         losses.add_uncounted(loss);
     }
@@ -250,6 +256,7 @@ pub fn start_with(
         counters: counters.into(),
         sender_counters: (0..ENDPOINTS_EVER_MAX).map(|_| OnceLock::new()).collect(),
         hold_dir_space,
+        why_no_hold_dir: why_missing,
         ledgers,
         upstreams: ArcSwap::from_pointee(Upstreams::default()),
         reloads: CopyOnWrite::new(ReloadStatus::since(began)),
@@ -265,7 +272,7 @@ pub fn start_with(
     let reporter = cluster_handle.map(|it| reporter::start(admin_state.clone(), it, configured));
     let reporter = reporter.transpose().map_err(StartError::Thread)?;
     let queues = queues::start_senders(opened, &admin_state, &config)?;
-    let state = ReloadState::new(config, registry, settings, queues);
+    let state = ReloadState::new(config, registry, settings, queues, own_hold_dir.clone());
     let reloader = Reloader::new(read, admin_state.clone(), thread_settings, shared, state);
     let reload = reloader.clone();
     let reload = Box::new(move |who: &str| reload.reload(who));
@@ -284,7 +291,8 @@ pub fn start_with(
         password_thread,
         reloader,
         hold_dir,
-        loss_file,
+        saved_files,
+        own_hold_dir,
     })
 }
 
@@ -341,7 +349,8 @@ impl RunningServer {
                 ));
             }
         }
-        if self.hold_dir.is_some_and(|thread| !thread.stop(HOLD_WRITE_DEADLINE)) {
+        let is_hanging = self.hold_dir.is_some_and(|thread| !thread.stop(HOLD_WRITE_DEADLINE));
+        if is_hanging {
             log.error("--hold-dir has not taken the last records: its disk hangs");
         }
         // The thread has no panics of its own.
@@ -354,7 +363,8 @@ impl RunningServer {
         self.reloader.stop(deadline);
         let at = Moment { now: clock.now(), unix_now: clock.unix_now() };
         self.admin_state.ledgers.on_stopped(at);
-        self.loss_file.into_iter().for_each(loss_file::LossFileThread::stop);
+        self.saved_files.into_iter().for_each(saved_files::FileThread::stop);
+        self.own_hold_dir.iter().filter(|_| !is_hanging).for_each(OwnHoldDir::remove_if_empty);
         // The admin listener goes last, so that the shutdown can be watched.
         if let Some(admin) = self.admin {
             admin.stop();
@@ -386,34 +396,6 @@ pub fn opening_lines(config: &Config, addresses: &[SocketAddr]) -> Vec<String> {
 fn open_state_file(config: &Config) -> Result<Option<StateFile>, StartError> {
     let Some(path) = &config.state else { return Ok(None) };
     StateFile::open(path).map(Some).map_err(|error| StartError::State(path.clone(), error))
-}
-
-fn open_hold_dir(
-    config: &Config,
-    groups: &GroupRegistry,
-    watch: &Arc<StartWatch>,
-    clock: Clock,
-    log: &Log,
-) -> Result<Option<(OpenedHoldDir<LockedDir>, RecoveryGuard)>, StartError> {
-    let Some(path) = &config.hold_dir else { return Ok(None) };
-    let settings = HoldDirSettings {
-        bytes_max: config.hold_dir_bytes_max as u64,
-        memory_bytes_max: config.hold_bytes_max,
-        replica_labels: config.recognition.replica_labels.clone(),
-    };
-    let open = || {
-        // A folder that exists keeps its mode: others may need it. Its files are private in any case.
-        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-        let disk = LockedDir::open(path)?;
-        let guard = watch.begin_recovery(path, (config.hold_window, clock.unix_now()), log)?;
-        Ok((recovery::open(disk, &settings, groups, clock)?, guard))
-    };
-    let (opened, guard) = open().map_err(|error| StartError::HoldDir(path.clone(), error))?;
-    for warning in &opened.warnings {
-        log.warn(&format!("--hold-dir {}: {warning}", path.display()));
-    }
-    log.info(&format!("--hold-dir {}: {} held requests found", path.display(), opened.held));
-    Ok(Some((opened, guard)))
 }
 
 /// Reserves each group for its previously promoted source, from the state file, for a grace period

@@ -77,7 +77,7 @@ impl Badge {
             LackingTargets => "a replica lacks targets",
             CoreStuck | Ending | Unsettled | NoAddress | Endpoint | QueueBehind | HoldDir
             | NoCopies | NodeGone | ConfigRefused | NoLeader | NothingPromoted | SamplesLost
-            | LoginFailed | OddParameter => {
+            | LoginFailed | OddParameter | UnknownGroup => {
                 return None;
             }
         };

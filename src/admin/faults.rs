@@ -90,6 +90,8 @@ pub enum FaultKind {
     OddParameter,
     /// A group's series take its share of `--hold-memory`.
     TooManySeries,
+    /// Senders share an address, and `--group-labels` can't tell the group of some requests.
+    UnknownGroup,
 }
 
 impl FaultKind {
@@ -121,6 +123,7 @@ impl FaultKind {
         FaultKind::LoginFailed,
         FaultKind::OddParameter,
         FaultKind::TooManySeries,
+        FaultKind::UnknownGroup,
     ];
 
     /// Label of the metric.
@@ -153,6 +156,7 @@ impl FaultKind {
             FaultKind::OddParameter => "odd_parameter",
             FaultKind::LoginFailed => "login_failed",
             FaultKind::TooManySeries => "too_many_series",
+            FaultKind::UnknownGroup => "unknown_group",
         }
     }
 
@@ -264,6 +268,8 @@ impl AdminState {
         faults.extend(of_cores(|it| &it.login_error).map(|it| FaultKind::LoginFailed.fault(it)));
         faults
             .extend(of_cores(|it| &it.parameter_error).map(|it| FaultKind::OddParameter.fault(it)));
+        faults
+            .extend(of_cores(|it| &it.grouping_error).map(|it| FaultKind::UnknownGroup.fault(it)));
         let gone = self.peers.load().faults(self.clock.now());
         faults.extend(gone.into_iter().map(|text| FaultKind::NodeGone.fault(text)));
         faults.extend(self.reloads.load().fault().map(|text| FaultKind::ConfigRefused.fault(text)));

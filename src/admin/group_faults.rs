@@ -347,6 +347,7 @@ fn remedy(refusal: Refusal, health: EndpointHealth) -> Option<&'static str> {
         Refusal::RelayTokenForeign => {
             Some("give all nodes the same --cluster-key-file and --cluster-name")
         }
+        Refusal::Overgrown => Some("correct the rules, and reload"),
         Refusal::RateLimited(_) => Some("raise that limit, or send less"),
         Refusal::EndpointPauses(_) => Some("see what the endpoints answer"),
         Refusal::Behind | Refusal::Ahead => Some(match health {
@@ -369,6 +370,8 @@ fn remedy(refusal: Refusal, health: EndpointHealth) -> Option<&'static str> {
         | Refusal::Unauthorized
         | Refusal::NameTooLong
         | Refusal::RemoteWriteOnly
+        | Refusal::WritePathOnly
+        | Refusal::NoStorage
         | Refusal::UnknownWrite
         | Refusal::QueueTooSmall
         | Refusal::EndpointUnreachable

@@ -21,6 +21,7 @@ pub fn all(state: &AdminState) -> Vec<String> {
                 it.history.last_remark.recent(state.clock.now())?
             ))
         })),
+        first_few(state.why_no_hold_dir.iter().map(|why| no_hold_dir(why))),
         first_few(state.odd_settings.load().iter().cloned()),
         first_few(groups.values().filter_map(|it| discards::note(it, state.clock.now()))),
         first_few(groups.values().filter_map(|it| group_faults::notes(it))),
@@ -37,12 +38,24 @@ fn first_few(mut notes: impl Iterator<Item = String>) -> Vec<String> {
     shown
 }
 
+fn no_hold_dir(why: &str) -> String {
+    format!(
+        "held samples are only in memory, because there is no hold directory ({why}). A restart loses \
+         those that no other node has: the standbys' last seconds, and in a storage outage up to \
+         --hold-window of all scrapes. Set --hold-dir to a writable directory, or to none to accept this"
+    )
+}
+
 fn assumption(Assumption { group, ground, span, count, .. }: &Assumption) -> String {
     let (unit, why) = match ground {
         Ground::BeforeLedger => ("sample", "that was before this node's ledger began"),
         Ground::Rejected => (
             "sample",
             "that was before this node's ledger began, and the storage has rejected them",
+        ),
+        Ground::ForeignGroup => (
+            "sample",
+            "they came before their sender's own group was known, and the storage has newer ones",
         ),
         Ground::NoRoom => {
             ("request", "a standby's part found no room, and the promoted source's part was stored")

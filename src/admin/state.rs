@@ -40,8 +40,10 @@ pub struct AdminState {
     /// Counters of the queues' senders by endpoint number; they outlive the queues.
     pub sender_counters: Box<[OnceLock<Arc<Counters>>]>,
     pub ledgers: Arc<LedgerRegistry>,
-    /// The used and allowed disk space of `--hold-dir`, if that flag is set.
+    /// The used and allowed disk space of `--hold-dir`, if there is one.
     pub hold_dir_space: Option<Arc<HoldDirSpace>>,
+    /// The reason why the default hold directory could not be had.
+    pub why_no_hold_dir: Option<String>,
     pub upstreams: ArcSwap<Upstreams>,
     pub reloads: CopyOnWrite<ReloadStatus>,
     /// Describes the current settings that are hardly meant.

@@ -284,6 +284,9 @@ pub const HOLD_WINDOW: Millis = Millis(120_000);
 pub const GAP_WAIT: Millis = Millis(600_000);
 /// Default of `--hold-memory`: memory for the ledgers and their held requests, over all groups.
 pub const HOLD_BYTES_MAX: usize = 512 * 1024 * 1024;
+/// Longest silence of a storage that works on a query. Storages give a query two minutes by default.
+pub const QUERY_TIMEOUT: Millis = Millis(600_000);
+
 /// Default of `--hold-dir-size`. Held requests may fill `--hold-memory`, sent ones stay for `--hold-window`, and files
 /// are freed whole.
 pub const HOLD_DIR_BYTES_MAX: usize = 4 * HOLD_BYTES_MAX;

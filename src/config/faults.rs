@@ -11,6 +11,7 @@ use crate::base::amount::{parse_size, split_number, whole_number};
 use crate::base::limits::CONFIG_FAULTS_MAX;
 use crate::base::time::{Millis, parse_duration};
 use crate::base::word::normalize_keyword;
+use crate::relabel::pattern::PatternBudget;
 
 /// A smaller size without a unit is probably a mistake. With a unit it is allowed, for tests.
 const UNITLESS_SIZE_MIN: usize = 1024;
@@ -29,6 +30,8 @@ pub struct Faults {
     file: String,
     /// Lines of flags and paths in the file. A list has an entry for each item: its index and line.
     lines: HashMap<String, Vec<(usize, usize)>>,
+    /// A pattern beyond this budget of the whole file is a fault.
+    pub pattern_budget: PatternBudget,
 }
 
 impl Faults {

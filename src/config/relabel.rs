@@ -34,6 +34,14 @@ const ACTIONS: [(&str, Action); 11] = [
     ("uppercase", Action::Uppercase),
 ];
 
+/// The reason for which a configuration is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occasion {
+    Start,
+    /// `check` or a reload, whose refusal stops no data.
+    Check,
+}
+
 pub fn rules(endpoint: &Section<'_>, faults: &mut Faults) -> Vec<Rule> {
     let Some(node) = endpoint.node(KEY).filter(|_| endpoint.has(KEY)) else { return Vec::new() };
     let Some(items) = node.maps().filter(|it| it.len() <= RULES_MAX) else {
@@ -44,6 +52,55 @@ pub fn rules(endpoint: &Section<'_>, faults: &mut Faults) -> Vec<Rule> {
         rule(&Section::open(item, format!("{}[{index}]", endpoint.path(KEY)), faults)?, faults)
     };
     items.iter().enumerate().filter_map(read).collect()
+}
+
+/// Checks an endpoint's rules for the replica labels, which Highlander removes before it applies
+/// them, and returns the warnings.
+///
+/// A rule that would then drop every series is a fault. But earlier releases took it, so at a start it
+/// is removed instead: it was meant to pick a replica, and the election does that.
+pub fn check_replica_labels(
+    (path, rules): (&str, &mut Vec<Rule>),
+    replica_labels: &[String],
+    (occasion, faults): (Occasion, &mut Faults),
+) -> Vec<String> {
+    let (mut warnings, mut removed) = (Vec::new(), Vec::new());
+    for (index, rule) in rules.iter().enumerate() {
+        let is_gone = |name: &&String| {
+            replica_labels.contains(name) && !rules[..index].iter().any(|it| it.may_set(name))
+        };
+        let is_named = |name: &&String| match rule.action {
+            Action::LabelDrop | Action::LabelMap => rule.regex.is_only(name),
+            Action::KeepEqual | Action::DropEqual if rule.target_label == **name => true,
+            _ => rule.source_labels.contains(name),
+        };
+        let Some(label) = replica_labels.iter().filter(is_named).find(is_gone) else { continue };
+        let sees_nothing = rule.source_labels.iter().all(|it| is_gone(&it));
+        let input = rule.separator.repeat(rule.source_labels.len().saturating_sub(1));
+        let drops_all = sees_nothing
+            && match rule.action {
+                Action::Keep => !rule.regex.is_match(input.as_bytes()),
+                Action::Drop => rule.regex.is_match(input.as_bytes()),
+                Action::KeepEqual => is_gone(&&rule.target_label) && !input.is_empty(),
+                Action::DropEqual => is_gone(&&rule.target_label) && input.is_empty(),
+                _ => false,
+            };
+        let path = format!("{path}.{KEY}[{index}]");
+        let why = format!("Highlander removes the replica label '{label}' before the rules run");
+        let fatal = format!(
+            "would drop every series, because {why}. Delete the rule: Highlander picks the replica"
+        );
+        match (drops_all, occasion) {
+            (true, Occasion::Check) => faults.add(&path, fatal),
+            (true, Occasion::Start) => {
+                warnings.push(format!("{path} is ignored: it {fatal}"));
+                removed.push(index);
+            }
+            (false, _) => warnings.push(format!("{path} never sees its label, because {why}. Delete the rule, or take that label out of it")),
+        }
+    }
+    removed.into_iter().rev().for_each(|index| _ = rules.remove(index));
+    warnings
 }
 
 fn rule(section: &Section<'_>, faults: &mut Faults) -> Option<Rule> {
@@ -59,9 +116,8 @@ fn rule(section: &Section<'_>, faults: &mut Faults) -> Option<Rule> {
     });
     let [name, separator, regex, modulus, target_label, replacement] = values.clone();
     let source_labels = source_labels(section, faults);
-    let regex = Pattern::new(&regex).map_err(|why| {
-        section.fault("regex", format_args!("is no regular expression: {why}"), faults)
-    });
+    let regex = Pattern::within(&regex, &mut faults.pattern_budget);
+    let regex = regex.map_err(|why| section.fault("regex", why, faults));
     let modulus = if modulus.is_empty() { Some(0) } else { whole_number(&modulus) };
     let Some((name, action)) =
         ACTIONS.into_iter().find(|it| it.0.eq_ignore_ascii_case(name.trim()))

@@ -63,6 +63,8 @@ pub struct GroupState {
     survived_first_sweep: AtomicBool,
     /// See [`GroupState::is_stray`].
     is_stray: AtomicBool,
+    /// See [`GroupState::is_foreign`].
+    is_foreign: AtomicBool,
     /// The ledger holds requests, and this node may have to send them.
     holds_requests: AtomicBool,
 }
@@ -168,6 +170,7 @@ impl GroupState {
             replica_notes: ArcSwap::default(),
             survived_first_sweep: AtomicBool::new(false),
             is_stray: AtomicBool::new(false),
+            is_foreign: AtomicBool::new(false),
             holds_requests: AtomicBool::new(false),
         }
     }
@@ -234,6 +237,17 @@ impl GroupState {
     pub fn is_stray(&self) -> bool {
         // Relaxed: the flag guards no other data.
         self.is_stray.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the group's name has turned out to be the value of some targets only. Its
+    /// sources have moved on to their own groups.
+    pub fn is_foreign(&self) -> bool {
+        // Relaxed: the flag guards no other data.
+        self.is_foreign.load(Ordering::Relaxed)
+    }
+
+    pub fn set_foreign(&self, is_foreign: bool) {
+        self.is_foreign.store(is_foreign, Ordering::Relaxed);
     }
 
     pub fn set_stray(&self, is_stray: bool) {

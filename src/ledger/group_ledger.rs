@@ -27,6 +27,8 @@ use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
+pub use crate::ledger::attempt::Answer;
+use crate::ledger::attempt::FailingEndpoints;
 use crate::ledger::reports::decisions::Decisions;
 use crate::ledger::reports::missed::ListedMisses;
 use crate::ledger::reports::survey::Survey;
@@ -41,12 +43,13 @@ use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::outage::Outage;
 use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::progress::Tail;
+use crate::ledger::state::rate_limit::RateLimit;
 use crate::ledger::state::retries::Fingerprint;
 use crate::ledger::state::series::{Series, Stamp, Stored};
 use crate::ledger::state::sources::{RankedSource, Slot, Source, Sources, required_watermark};
 use crate::ledger::state::table::{PARTS, SeriesTable};
 use crate::ledger::state::targets::{Scope, Targets};
-use crate::wire::http::answer::names_series_limit;
+pub use crate::upstream::outcome::LimitKind;
 use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
 
@@ -122,6 +125,10 @@ pub struct Batch {
     forwarded: Option<Push>,
     /// When the endpoints had last taken a request, as this batch was built.
     taken_at: Option<Millis>,
+    /// The answer speaks for the storage. See [`GroupLedger::on_attempt`].
+    is_proof: bool,
+    /// The `places` that need no retry, whatever the answer is.
+    filtered: Vec<u32>,
 }
 
 /// Summary of an incoming request, made before its samples are added.
@@ -134,41 +141,6 @@ struct Push {
     /// For a backlog request, one of its last samples. A newer sample of that series shows that the
     /// sender's shard has moved on.
     tail: Option<Tail>,
-}
-
-/// The combined response of all endpoints.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
-    Stored,
-    /// 400 or 409: the storage has refused the samples for good, and their rounds are not retried.
-    Rejected,
-    /// 401 or 403, after all credentials were tried. Another source's samples may take their place.
-    Denied,
-    /// 429. The endpoints may have stored a part.
-    Throttled {
-        retry_after: Option<Millis>,
-        quota: LimitKind,
-    },
-    /// A 5xx, or no response.
-    Failed {
-        retry_after: Option<Millis>,
-    },
-}
-
-/// The limit that a 429 is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LimitKind {
-    /// A limit on the number of series. Every retry would get the same response.
-    Series,
-    /// A rate limit, or a limit that the endpoint does not name.
-    Rate,
-}
-
-impl LimitKind {
-    /// Reads the error message of a 429.
-    pub fn from_error_message(message: &str) -> LimitKind {
-        if names_series_limit(message) { LimitKind::Series } else { LimitKind::Rate }
-    }
 }
 
 /// How long held samples are retried while the endpoints deny them. Their series wait meanwhile.
@@ -266,6 +238,8 @@ pub struct GroupLedger {
     /// Recent time ranges in which no sample of a series was stored.
     gaps: Gaps,
     outage: Outage,
+    failing_endpoints: FailingEndpoints,
+    rate_limit: RateLimit,
     /// The series whose next sample of the promoted source is sent as a probe.
     probe: Option<SeriesIndex>,
     batches_in_flight: usize,
@@ -329,6 +303,8 @@ impl GroupLedger {
             held,
             gaps,
             outage,
+            failing_endpoints: FailingEndpoints::default(),
+            rate_limit: RateLimit::default(),
             probe: None,
             batches_in_flight: 0,
             has_overdue: false,
@@ -348,7 +324,15 @@ impl GroupLedger {
     /// Updates the ranks from all sources that the election knows, best first. Call this on every
     /// change, and before a source's first request.
     pub fn on_election(&mut self, ranked: &[RankedSource]) {
+        let before = Vec::from_iter(self.sources.promoted());
         self.sources.on_election(ranked);
+        let new = self.sources.promoted().filter(|it| !before.contains(it));
+        let new = new.map(|it| &self.sources[it]).filter(|it| it.predecessor.is_some());
+        let seats = Vec::from_iter(new.map(|it| it.seat));
+        let held = self.held.iter().filter(|(_, it)| seats.contains(&self.sources[it.source].seat));
+        for index in Vec::from_iter(held.map(|it| it.0)) {
+            self.held[index].is_handed_over = true;
+        }
         self.held.set_ready_where(|_| true);
     }
 

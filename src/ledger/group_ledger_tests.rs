@@ -15,6 +15,7 @@ use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetI
 use crate::wire::remote_write::series::SeriesId;
 
 mod flow;
+mod limits;
 
 const A: SourceId = SourceId(1);
 const B: SourceId = SourceId(2);
@@ -472,20 +473,6 @@ fn at_the_limit_of_series_fresh_data_goes_at_once_and_so_does_a_retry() {
         assert!(scene.push(B, second + 4).is_none() && scene.ledger.holds_nothing());
     }
     assert_eq!([(); 2].map(|()| scene.deliver(A, &[sample(7, 64)])), [1, 0]);
-}
-
-#[test]
-fn a_429_is_about_series_only_if_it_says_so() {
-    let cases = [
-        ("answers 429: the tenant exceeded the active series limit, set to 10", LimitKind::Series),
-        ("answers 429: per-user Series limit of 5 exceeded", LimitKind::Series),
-        ("answers 429: the tenant exceeded the ingestion rate limit", LimitKind::Rate),
-        ("answers 429: rate of new series exceeded", LimitKind::Rate),
-        ("answers 429: ", LimitKind::Rate),
-    ];
-    cases
-        .into_iter()
-        .for_each(|(text, quota)| assert_eq!(LimitKind::from_error_message(text), quota, "{text}"));
 }
 
 #[test]

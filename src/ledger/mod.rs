@@ -69,6 +69,7 @@
 //! Everything outside `io` is free of I/O. `tests/simulations/ledger` drives that code, and
 //! its `law.rs` checks duty 1.
 
+pub mod attempt;
 pub mod group_ledger;
 #[cfg(test)]
 mod group_ledger_tests;

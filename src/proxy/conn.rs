@@ -10,6 +10,7 @@ mod answer;
 mod forward;
 mod merge;
 mod opening;
+mod query;
 mod relay;
 mod replicas;
 mod turned_away;
@@ -40,6 +41,7 @@ use crate::proxy::source_stream::{
 use crate::runtime::body_budget::BudgetShare;
 use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
 use crate::runtime::metrics::{Counter, RequestOutcome};
+use crate::upstream::endpoint::{SendContext, Traffic};
 use crate::wire::http::answer::RequestMethod;
 use crate::wire::http::head::{Framing, Head, Persistence, Version, header_room, is_worth_parsing};
 use crate::wire::http::loan::Loan;
@@ -110,6 +112,11 @@ impl InboundRequest {
     /// Returns `None` unless the request is remote write in a format that we can decode.
     fn protocol(&self) -> Option<Protocol> {
         announced_protocol(self.announcement)
+    }
+
+    fn send_context<'c>(&'c self, core: &'c Core) -> SendContext<'c> {
+        let traffic = if self.intent == Intent::Query { Traffic::Queries } else { Traffic::Writes };
+        SendContext { traffic, ..core.send_context(&self.config) }
     }
 
     fn payload(&self) -> Payload {
@@ -230,6 +237,8 @@ impl SourceConn {
         self.has_sent_request = true;
         let has_labels = request.config.identity_config.reads_labels();
         let followed = match request.protocol() {
+            // Boxed to keep the future of the common case small.
+            _ if request.intent == Intent::Query => Box::pin(self.pass_query(&request, body)).await,
             _ if self.resolver.carries_journal_copies() => {
                 self.receive_journal_copies(&request, body).await
             }
@@ -363,20 +372,29 @@ impl SourceConn {
             }
             self.resolver.on_login(authenticator.login());
         }
-        self.resolver.identify(&head)?;
-        if !self.has_sent_request && self.resolver.has_too_many_connections() {
-            self.core.handle.counters.add(Counter::ConnectionsRefused, 1);
-            return Err(Refusal::TooManyConnections.into());
-        }
         let announcement = BodyKind::of(&head);
-        let protocol = announced_protocol(announcement);
+        let (protocol, intent) =
+            (announced_protocol(announcement), Intent::of(&head, announcement));
+        let is_passing = match intent {
+            Intent::Query => {
+                self.resolver.on_query();
+                true
+            }
+            _ => {
+                self.resolver.identify(&head)?;
+                if !self.has_sent_request && self.resolver.has_too_many_connections() {
+                    self.core.handle.counters.add(Counter::ConnectionsRefused, 1);
+                    return Err(Refusal::TooManyConnections.into());
+                }
+                if protocol.is_none() {
+                    self.resolver.leave_group_of_labels();
+                }
+                announcement == BodyKind::Other
+                    && intent != Intent::Read
+                    && self.resolver.lets_pass()
+            }
+        };
         let config = self.core.config();
-        let intent = Intent::of(&head, announcement);
-        if protocol.is_none() {
-            self.resolver.leave_group_of_labels();
-        }
-        let is_passing =
-            announcement == BodyKind::Other && intent != Intent::Read && self.resolver.lets_pass();
         // This only predicts how to read the body. `follow_route` decides once it is complete.
         let likely_route = match is_passing {
             true => RouteDecision::Forward,
@@ -390,6 +408,7 @@ impl SourceConn {
             RouteDecision::AnswerOnly if !is_needed => (BodyUse::Skip, HeadForm::Common),
             // The head is written again for whichever endpoint or node gets the request.
             RouteDecision::Hold => (BodyUse::Keep, HeadForm::Common),
+            _ if intent == Intent::Query => (BodyUse::Keep, HeadForm::Common),
             RouteDecision::Relay(_) | RouteDecision::Elect | RouteDecision::Park
                 if config.relay.is_some() =>
             {

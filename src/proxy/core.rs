@@ -54,7 +54,7 @@ use crate::runtime::waker::CoreWaker;
 use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{ConnPool, EndpointId};
-use crate::upstream::endpoint::{Endpoints, LastError, LogRateLimit, SendContext};
+use crate::upstream::endpoint::{Endpoints, LastError, LogRateLimit, SendContext, Traffic};
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Head, HeadError};
@@ -163,7 +163,7 @@ pub enum LedgerTask {
 /// One core's part of the journal, see [`journaling`](crate::proxy::journaling).
 #[derive(Default)]
 pub struct CoreJournal {
-    /// The journal writer for `--hold-dir`, if that flag is set.
+    /// The journal writer for `--hold-dir`, if there is one.
     pub hold_dir: Option<Arc<HoldDirWriter>>,
     /// The cluster mode, or `None` if no journal copies are sent to other nodes.
     pub copies: Option<ClusterMode>,
@@ -282,6 +282,7 @@ impl Core {
             decoded_bytes_max: config.decoded_bytes_max,
             sources: &self.known_sources,
             losses: &self.ledgers.context.losses,
+            traffic: Traffic::Writes,
         }
     }
 
@@ -397,6 +398,8 @@ pub struct CoreHandle {
     pub counters: Counters,
     pub waker: Arc<CoreWaker>,
     pub hold_dir_error: LastError,
+    /// The latest request whose group `--group-labels` could not tell.
+    pub grouping_error: LastError,
     /// The latest failure to send journal copies or held requests to another node.
     pub copies_error: LastError,
     /// The latest failed login that is no loss.
@@ -419,6 +422,7 @@ impl CoreHandle {
             counters: Counters::with_endpoint_count(ENDPOINTS_EVER_MAX),
             waker: Arc::new(CoreWaker::new(waker)),
             hold_dir_error: LastError::default(),
+            grouping_error: LastError::default(),
             copies_error: LastError::default(),
             login_error: LastError::default(),
             parameter_error: LastError::default(),

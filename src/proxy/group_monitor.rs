@@ -96,7 +96,7 @@ impl GroupMonitor {
         self.candidates.clear();
         let may_reconnect = group.is_in_reconnect_grace(now);
         for source in group.sources().all.iter().filter(|it| !group.is_bystander(it)) {
-            let mut presence = source_presence(source, may_reconnect);
+            let mut presence = hasten_if_foreign(source_presence(source, may_reconnect), group);
             // Skip a source that has not sent a complete request yet.
             if presence.last_heard == Millis(0) {
                 continue;
@@ -217,7 +217,7 @@ impl GroupMonitor {
             let silence_max = silence_max.max(RESTART_PROMOTION_GRACE);
             source.set_failover_timeout(source.reconnect_grace_period(silence_max, expiry.expiry));
             let presence = pauses.adjust_for_connection_habit(source.presence());
-            source.set_lost_after(pauses.lost_after(&presence, expiry));
+            source.set_lost_after(pauses.lost_after(&hasten_if_foreign(presence, group), expiry));
         }
     }
 
@@ -264,4 +264,11 @@ impl GroupMonitor {
 /// change: a source that was already lost did not lose its connections to that change.
 fn source_presence(source: &SourceState, may_reconnect: bool) -> Presence {
     Presence { may_reconnect: may_reconnect && source.is_live(), ..source.presence() }
+}
+
+/// Waiting for a source that has moved on would keep another cluster's held scrape until the
+/// storage no longer takes it.
+fn hasten_if_foreign(presence: Presence, group: &GroupState) -> Presence {
+    const GRACE_PERIOD: Millis = Millis(1);
+    if group.is_foreign() { Presence { grace_period: GRACE_PERIOD, ..presence } } else { presence }
 }

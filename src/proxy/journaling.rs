@@ -46,7 +46,7 @@ const NO_ANSWER: &str = "it does not answer in time";
 /// Completes when the other node has received the copy, or sending has failed.
 pub type PendingCopy<'c> = Option<PendingReply<'c, ()>>;
 
-/// A pending write to `--hold-dir`. Empty if that flag is not set.
+/// A pending write to `--hold-dir`. Empty if there is none.
 #[derive(Default)]
 #[must_use]
 pub struct PendingWrite(Option<(WriteTicket, WriteWait)>);

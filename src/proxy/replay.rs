@@ -11,21 +11,21 @@ use crate::base::limits::REPLAY_DENIED_MAX;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source::GroupId;
-use crate::ledger::group_ledger::{Answer, DenialTimeout, LimitKind};
+use crate::ledger::attempt::Attempt;
+use crate::ledger::group_ledger::{Answer, DenialTimeout};
 use crate::ledger::io::driver::{LedgerDriver, Outgoing};
 use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::{Core, LedgerTask, ReaderPlace};
-use crate::proxy::fan_out::{
-    Boxed, EndpointResult, UNANSWERED, combine_answers, is_route_down, join_all,
-};
+use crate::proxy::fan_out::{Boxed, is_route_down, join_all};
 use crate::proxy::journaling::{self, record_sending};
 use crate::proxy::queueing::{Appender, Queueing};
 use crate::runtime::metrics::Counter;
 use crate::runtime::planted_panic::panic_if_planted;
 use crate::upstream::endpoint::{Endpoint, Recipient, WaitingPlace};
 use crate::upstream::loss_list::{Loss, LossCause};
-use crate::upstream::redelivery::{FailedAttempt, Redelivery};
-use crate::wire::http::answer::WriteStatus;
+use crate::upstream::outcome::{LimitKind, Outcome};
+use crate::upstream::redelivery::{FailedAttempt, Redelivery, UndeliverableReason};
+use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Ticks every ledger that is assigned to this core. A locked ledger is ticked once it is free.
@@ -137,10 +137,10 @@ fn send_next(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDri
     let (turns, core, shared) = (&core.turns, core.clone(), shared.clone());
     turns.spawn(async move {
         core.deadlines.take_turn().await;
-        let answer = send_held(&core, &shared.group, &outgoing).await;
+        let attempt = send_held(&core, &shared.group, &outgoing).await;
         core.deadlines.take_turn().await;
         let mut ledger = core.lock(&shared.ledger).await;
-        ledger.on_answer(outgoing, answer, core.moment());
+        ledger.on_attempt(outgoing, &attempt, core.moment());
         core.replays.set(core.replays.get() - 1);
         send_due(&core, &shared, &mut ledger);
     });
@@ -148,7 +148,7 @@ fn send_next(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDri
 }
 
 /// Makes one attempt to send a held request to all endpoints.
-async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing) -> Answer {
+async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing) -> Attempt {
     panic_if_planted("replay");
     // Use the current settings: the request may have been held for a long time.
     let config = core.config();
@@ -164,10 +164,10 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
             requests: 1,
             ..loss
         });
-        return Answer::Rejected;
+        return Attempt::of([(0, Outcome::Refused(Refusal::BodyMalformed))]);
     };
     let Ok(due_answer) = record_sending(core, group, &outgoing.source, &request).await else {
-        return UNANSWERED;
+        return Attempt::UNSENT;
     };
     let (context, may_send) = (core.send_context(&config), || group.may_send(|| core.now()));
     let denied_max = match outgoing.denial_timeout {
@@ -180,28 +180,48 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     let direct = async |id| {
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
-        send_to_one(core, group, &request, denied_max, to).await
+        (id, send_to_one(core, group, &request, denied_max, to).await)
     };
     let queueing = Queueing::of(core, &config, group, &request);
     let mut all: Vec<Boxed<'_, _>> = Vec::new();
     for id in &config.direct {
         all.push(Box::pin(direct(*id)));
     }
-    for (_, append) in queueing.appends(Appender::Replay) {
-        all.push(Box::pin(async { (EndpointResult::own(append.await).outcome(), 0) }));
+    for (id, append) in queueing.appends(Appender::Replay) {
+        all.push(Box::pin(async move { (id, Replayed::of(Outcome::of_queue(append.await))) }));
     }
     let results = join_all(all).await;
-    let answer =
-        results.iter().map(|(answer, _)| *answer).reduce(combine_answers).unwrap_or(Answer::Stored);
-    if matches!(answer, Answer::Stored | Answer::Rejected | Answer::Denied) {
+    let place = |id| config.endpoints.place(id).unwrap_or_default();
+    let mut attempt = Attempt::of(results.iter().map(|(id, it)| (place(*id), it.outcome)));
+    if matches!(attempt.answer, Answer::Stored | Answer::Rejected | Answer::Denied) {
         queueing.on_stored_everywhere();
-        let invalid_samples = results.iter().map(|(_, invalid)| *invalid).max();
+        let invalid_samples = results.iter().map(|it| it.1.invalid_samples).max();
         core.handle.counters.add(Counter::SamplesRefused, invalid_samples.unwrap_or_default());
+    } else {
+        let failed = results.into_iter().filter(|it| !it.1.outcome.is_acknowledged());
+        let both =
+            |one: Vec<bool>, other| one.into_iter().zip(other).map(|(a, b)| a && b).collect();
+        attempt.filtered = failed.map(|it| it.1.filtered).reduce(both).unwrap_or_default();
     }
     if let Some(due_answer) = due_answer {
-        journaling::on_answered(core, due_answer, answer);
+        journaling::on_answered(core, due_answer, attempt.answer);
     }
-    answer
+    attempt
+}
+
+/// The result of a held request at one endpoint.
+struct Replayed {
+    outcome: Outcome,
+    /// The number of samples that were removed because their series are invalid.
+    invalid_samples: u64,
+    /// See [`Attempt::filtered`].
+    filtered: Vec<bool>,
+}
+
+impl Replayed {
+    fn of(outcome: Outcome) -> Replayed {
+        Replayed { outcome, invalid_samples: 0, filtered: Vec::new() }
+    }
 }
 
 /// Returns whether a request's source has pushed again since all endpoints began to deny it. It
@@ -214,15 +234,14 @@ fn has_pushed_since_denial(core: &Core, group: GroupId, outgoing: &Outgoing) -> 
     since.is_some_and(|since| outgoing.source.presence().last_heard > since)
 }
 
-/// Makes one attempt at one endpoint. Returns the outcome, and the number of samples that were
-/// removed because their series are invalid.
+/// Makes one attempt at one endpoint.
 async fn send_to_one(
     core: &Core,
     seat: &Arc<GroupState>,
     request: &WriteRequest,
     denied_max: Millis,
     to: Recipient<'_>,
-) -> (Answer, u64) {
+) -> Replayed {
     let group = seat.id;
     let (key, source) = ((to.id, request.digest()), (to.id, request.source()));
     let unfinished = core.failed_replays.change(group, core.now(), |it| it.unfinished.remove(&key));
@@ -238,26 +257,27 @@ async fn send_to_one(
         Err(failed) if is_denied && denied_for >= denied_max => {
             redelivery.give_up(&failed.message, to)
         }
-        Err(FailedAttempt { message, retry_after, status, .. }) => {
-            let is_throttled = status == Some(WriteStatus::Throttled);
-            let quota = if is_throttled {
-                LimitKind::from_error_message(&message)
-            } else {
-                LimitKind::Rate
-            };
-            // Keep the unsent pieces for the retry, except after a 429 for a series limit: the
-            // ledger may then drop the request, which would leak the entry.
-            if quota != LimitKind::Series {
+        Err(FailedAttempt { outcome, message, retry_after, .. }) => {
+            let filtered =
+                to.endpoint().relabelling.filtered(request, to.context.decoded_bytes_max);
+            // Keep the unsent pieces for the retry, unless this request may never come again: the
+            // ledger drops it at a series limit, and retries it without the filtered samples.
+            let is_at_limit =
+                matches!(outcome, Outcome::Throttled { quota: LimitKind::Series, .. });
+            if !is_at_limit && (filtered.is_empty() || redelivery.unsent().count() > 1) {
                 core.failed_replays.change(group, now, |it| it.unfinished.insert(key, redelivery));
             }
-            if is_throttled {
-                to.on_throttling(request, message.clone());
-            }
-            to.on_failed(request, WaitingPlace::Hold, message, retry_after);
-            return match status {
-                Some(WriteStatus::Throttled) => (Answer::Throttled { retry_after, quota }, 0),
-                Some(_) | None => (Answer::Failed { retry_after }, 0),
+            let outcome = match outcome {
+                Outcome::Throttled { .. } => {
+                    to.on_throttling(request, message.clone());
+                    outcome
+                }
+                Outcome::Refused(_) => outcome,
+                // A denial is retried too, until `denied_max`.
+                _ => Outcome::Failed { retry_after },
             };
+            to.on_failed(request, WaitingPlace::Hold, message, retry_after);
+            return Replayed { filtered, ..Replayed::of(outcome) };
         }
     };
     to.on_ended(request);
@@ -267,10 +287,14 @@ async fn send_to_one(
     {
         core.log.error(&format!("a held request is dropped: endpoint '{name}' {rejection}"));
     }
-    let answer = match losses.rejection {
-        _ if is_denied => Answer::Denied,
-        Some(_) => Answer::Rejected,
-        None => Answer::Stored,
+    let outcome = match losses.rejection {
+        _ if is_denied => Outcome::Denied,
+        Some(UndeliverableReason::Unsendable(_)) if !losses.is_answered => {
+            Outcome::Refused(Refusal::BodyMalformed)
+        }
+        Some(_) => Outcome::Rejected,
+        None if losses.is_answered => Outcome::Stored,
+        None => Outcome::NothingSent,
     };
-    (answer, losses.invalid_samples)
+    Replayed { invalid_samples: losses.invalid_samples, ..Replayed::of(outcome) }
 }

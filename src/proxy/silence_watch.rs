@@ -9,10 +9,12 @@ use crate::base::limits::{SENDER_BACKLOG_MAX, SENDER_LAG_MAX, STANDBY_REMEMBERED
 use crate::base::time::Millis;
 use crate::election::clock_offset::ClockBasis;
 use crate::election::group_state::{GroupState, Retention, Silence};
+use crate::election::group_values::TARGETS_SHOWN_AFTER;
 use crate::election::group_view::NodeRole;
 use crate::election::source::GroupName;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::registry::LedgerRegistry;
+use crate::upstream::assumptions::Ground;
 
 /// While memory is short, each health tick evicts one in so many spare groups. Their memory is
 /// free only afterwards, so evicting all would overshoot.
@@ -47,15 +49,24 @@ impl SilenceWatch {
         let leads = group.view().role == NodeRole::Leader;
         // A follower does not hear all sources, but it sees the leader's low mark move.
         is_silent &= leads || group.marks.inherited_tracked_since.time() <= at.unix_at(since);
-        // The requests before a sender's first `up` may have only an exporter's value of the group's label.
-        let is_brief = since.since(*self.first_heard_at.get_or_insert(since)) < SENDER_LAG_MAX;
+        let heard_for = since.since(*self.first_heard_at.get_or_insert(since));
         self.is_confirmed |= matches!(group.view().role, NodeRole::Relay(_) | NodeRole::Mirror);
-        group.set_stray(
-            ledgers.context.settings.load().has_group_labels
-                && self.has_sent_metrics
-                && is_brief
-                && !self.is_confirmed,
-        );
+        // The requests before a sender's first `up` may have only an exporter's value of the group's label.
+        let is_of_exporter = !self.is_confirmed && heard_for < SENDER_LAG_MAX;
+        // A sender's first round may begin with the targets that have a value of their own.
+        let is_of_targets = || match ledgers.context.groups.group_values.try_lock() {
+            Some(values) => values.is_foreign(&group.name.tenant, &group.name.group),
+            None => group.is_foreign(),
+        };
+        let is_labelled = ledgers.context.settings.load().has_group_labels && self.has_sent_metrics;
+        let is_foreign = is_labelled && heard_for < TARGETS_SHOWN_AFTER && is_of_targets();
+        if is_foreign && !group.is_foreign() {
+            // The senders' own groups may have stored the same round, or the next one.
+            let (labels, assumptions) = (group.name.labels(), &ledgers.context.losses.assumptions);
+            assumptions.expect_rejections(labels, Ground::ForeignGroup, [at.unix_now; 2]);
+        }
+        group.set_foreign(is_foreign);
+        group.set_stray(is_foreign || is_labelled && is_of_exporter);
         if is_silent && group.is_stray() {
             return ledgers.context.groups.retire(group);
         }

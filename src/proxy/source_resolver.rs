@@ -81,6 +81,10 @@ pub struct SourceResolver {
     is_grouped_by_labels: bool,
     /// The group has been found in a body of the current client.
     has_group_of_client: bool,
+    /// The replica labels on the last `up` of the current client.
+    replica_of_up: Option<ReplicaValue>,
+    /// The connection carries several senders under one address, as far as that has shown.
+    is_pooled: bool,
     /// The replica that sent the previous request, as identified by its replica labels.
     replica: Option<Sender>,
     /// The replica label value of the previous request's sender. Cleared when the head names
@@ -243,6 +247,8 @@ impl SourceResolver {
             identity_from_head: None,
             is_grouped_by_labels: false,
             has_group_of_client: false,
+            replica_of_up: None,
+            is_pooled: false,
             replica: None,
             sender_value: None,
             labels_read: None,
@@ -346,7 +352,7 @@ impl SourceResolver {
             None => (self.claimed_by_head(head, forwarded.unwrap_or(self.peer))?, None),
         };
         self.relay_token_made = made;
-        self.keep_group_of_labels(&mut claimed);
+        self.keep_group_of_labels(head, &mut claimed);
         if !self.identity_config.reads_labels() {
             self.claim(claimed, has_new_rules);
         } else {
@@ -714,6 +720,12 @@ impl SourceResolver {
             is_decided_here && (is_beside_fleet || groups.is_beside_remote_write(group, name));
         self.resolved.take_if(|it| self.is_passing && it.source.name == *name);
         self.is_passing
+    }
+
+    /// Notes that the current request is a query. It has no source or group, and is no sign of life
+    /// of the source that has used the connection before.
+    pub fn on_query(&mut self) {
+        self.is_passing = true;
     }
 
     /// Routes a read in a group that has writers. It makes no source, keeps none alive and promotes

@@ -61,7 +61,7 @@ pub struct WorkerSettings {
     pub cpu: Option<usize>,
     /// The cluster mode, or `None` if no journal copies are sent. See [`CoreJournal::copies`].
     pub copies: Option<ClusterMode>,
-    /// The journal writer for `--hold-dir`, if that flag is set.
+    /// The journal writer for `--hold-dir`, if there is one.
     pub hold_dir: Option<Arc<HoldDirWriter>>,
 }
 

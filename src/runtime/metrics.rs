@@ -40,6 +40,8 @@ counters! {
     Forwarded = "highlander_requests_forwarded_total":
         "Requests of which samples went to the endpoints at once, and that got their answer.",
     ForwardedBytes = "highlander_forwarded_bytes_total": "Body bytes of those.",
+    Queries = "highlander_queries_total":
+        "Queries and other reads that were passed on to a storage, and got its answer.",
     Standby = "highlander_requests_standby_total":
         "Requests of a standby that are discarded: other protocols, or any with --merge off.",
     StandbyBytes = "highlander_standby_bytes_total": "Body bytes of those.",

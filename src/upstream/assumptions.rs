@@ -31,6 +31,9 @@ pub enum Ground {
     BeforeLedger,
     /// They are as old, and the storage has rejected them.
     Rejected,
+    /// They have reached a group of a foreign value before their sender's own was known, and the
+    /// storage has rejected them.
+    ForeignGroup,
     /// A standby's requests can't be read, and the promoted source has stayed.
     Unreadable,
     /// Another node had acknowledged the requests, and they have not reached the leader in time.
@@ -43,8 +46,9 @@ pub enum Ground {
 #[derive(Debug, Default)]
 pub struct Assumptions {
     all: CopyOnWrite<Vec<Assumption>>,
-    /// The groups that have begun on a backlog, each with the backlog's start and the ledger's.
-    backlogs: CopyOnWrite<Vec<(GroupLabels, [UnixMillis; 2])>>,
+    /// The groups that may send rounds which the storage has, each with the latest start and the
+    /// latest end of such a request.
+    expected: CopyOnWrite<Vec<(GroupLabels, Ground, [UnixMillis; 2])>>,
 }
 
 impl Assumptions {
@@ -62,21 +66,25 @@ impl Assumptions {
         });
     }
 
-    /// Records that a ledger begins now, and may send rounds from `before` that the storage has.
-    pub fn expect_rejections(&self, group: GroupLabels, before: UnixMillis, now: UnixMillis) {
-        self.backlogs.update(|all| {
+    /// Records that a group may send rounds that the storage has. `span` bounds the start and the
+    /// end of such a request.
+    pub fn expect_rejections(&self, group: GroupLabels, ground: Ground, span: [UnixMillis; 2]) {
+        self.expected.update(|all| {
             all.retain(|it| it.0 != group);
-            all.insert(0, (group.clone(), [before, now]));
-            fairness::truncate(all, GROUPS_MAX, |(it, _)| (&it.0, &it.1));
+            all.insert(0, (group.clone(), ground, span));
+            fairness::truncate(all, GROUPS_MAX, |(it, ..)| (&it.0, &it.1));
         });
     }
 
-    /// Returns whether the storage may have rejected a request with this span for having it already.
-    pub fn is_rejection_expected(&self, group: &GroupLabels, [from, to]: [UnixMillis; 2]) -> bool {
-        self.backlogs
-            .load()
-            .iter()
-            .any(|(of, [before, began])| of == group && from < *before && to < *began)
+    /// Returns why the storage may have rejected a request with this span for having it already.
+    pub fn expected_rejection(
+        &self,
+        group: &GroupLabels,
+        [from, to]: [UnixMillis; 2],
+    ) -> Option<Ground> {
+        self.expected.load().iter().find_map(|(of, ground, [before, began])| {
+            (of == group && from < *before && to < *began).then_some(*ground)
+        })
     }
 
     /// Removes the entries of the groups that match, and returns their number.

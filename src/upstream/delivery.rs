@@ -17,17 +17,18 @@ use std::sync::PoisonError;
 use crate::base::limits::RETRY_AFTER_MAX;
 use crate::base::source_key::SourceKey;
 use crate::base::text::counted;
-use crate::base::time::Millis;
 use crate::credentials::credential::hide;
 use crate::runtime::metrics::{AnswerClass, Counter};
 use crate::upstream::conn::{Destination, UpstreamConn};
-use crate::upstream::endpoint::{Endpoint, Recipient};
+use crate::upstream::endpoint::{Endpoint, Recipient, SendContext};
 use crate::upstream::exchange::{
     self, OutgoingRequest, SendError, SendResult, answer_text, await_error_message, error_message,
     write_status,
 };
 use crate::upstream::hop::Hop;
 use crate::upstream::loss_list::{Loss, LossCause};
+use crate::upstream::outcome::Outcome;
+use crate::upstream::relabelling::RelabelError;
 use crate::upstream::{redirect, renewal};
 use crate::wire::http::answer::{self, AnswerHead, RequestMethod, WriteStatus, has_written_counts};
 use crate::wire::http::forward_proxy::WayOut;
@@ -41,7 +42,11 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// The result of one attempt.
 pub struct Delivery {
-    pub result: WriteResult,
+    pub outcome: Outcome,
+    /// The endpoint's response, unless it would mislead the source.
+    pub response: Option<(UpstreamConn, AnswerHead)>,
+    /// The reason for [`Outcome::Refused`].
+    pub error: Option<SendError>,
     /// Number of samples dropped because their series are invalid. 0 if the request must be
     /// retried.
     pub invalid_samples: u64,
@@ -54,37 +59,57 @@ impl Delivery {
             // Boxed to keep the future of the common case small.
             return Box::pin(Delivery::of_relabelled(formats.request, to)).await;
         }
-        Delivery::after(formats.request, to, formats.send(to).await).await
+        formats.send(to).await.completed(formats.request, to).await
+    }
+
+    pub fn of_error(error: SendError) -> Delivery {
+        Delivery { error: Some(error), ..Delivery::own(Outcome::Refused(error.refusal())) }
+    }
+
+    /// Returns a result without a response of the endpoint.
+    pub fn own(outcome: Outcome) -> Delivery {
+        Delivery { outcome, response: None, error: None, invalid_samples: 0 }
+    }
+
+    fn of_sent(sent: SendResult, to: Recipient<'_>) -> Delivery {
+        let (conn, answer) = match sent {
+            Ok(response) => response,
+            Err(error) => return Delivery::of_error(error),
+        };
+        let outcome = Outcome::of_response((write_status(&conn, &answer), answer.status), || {
+            let asked = answer::retry_after(conn.head_of(&answer), to.context.clock.unix_now());
+            (asked.map(|it| it.min(RETRY_AFTER_MAX)), error_message(&conn, &answer))
+        });
+        Delivery { response: Some((conn, answer)), ..Delivery::own(outcome) }
     }
 
     /// Sends what the endpoint's rules leave of a request.
     async fn of_relabelled(request: &WriteRequest, to: Recipient<'_>) -> Delivery {
         let relabelling = &to.endpoint().relabelling;
-        let Ok((left, dropped)) = relabelling.apply(request, to.context.decoded_bytes_max) else {
-            return Delivery { result: Err(SendError::NotRelabelled), invalid_samples: 0 };
+        let (left, dropped) = match relabelling.apply(request, to.context.decoded_bytes_max) {
+            Ok(relabelled) => relabelled,
+            Err(RelabelError::Unreadable) => return Delivery::of_error(SendError::NotRelabelled),
+            Err(RelabelError::Overgrown(rule)) => {
+                return Delivery::of_error(SendError::Overgrown(rule));
+            }
         };
-        let mut delivery = Delivery { result: Ok(None), invalid_samples: 0 };
-        if let Some(left) = &left {
-            delivery = Delivery::after(left, to, RequestFormats::of(left).send(to).await).await;
-            relabelling.on_sent(delivery.status(), to.context.now());
-        } else if relabelling.is_failing(to.context.now())
-            && let Ok(probe) = request.emptied_in_version_1()
-        {
-            // A success of ours would tell the ledger that the outage is over, and that the samples which
-            // still fail are at fault. It would give those up.
-            delivery.result = RequestFormats::of(&probe).send(to).await;
-        }
-        // The endpoint's 2xx counts only a part of the request, and its 4xx to a probe none of it.
-        let is_taken = |it| it == WriteStatus::Taken || left.is_none() && it != WriteStatus::Failed;
-        if delivery.status().is_some_and(is_taken)
-            && let Ok(Some((conn, answer))) = std::mem::replace(&mut delivery.result, Ok(None))
-        {
-            exchange::drain(to.context, to.slot, conn, &answer).await;
-        }
-        if matches!(delivery.status(), Some(WriteStatus::Taken | WriteStatus::Rejected)) {
+        let delivery = match &left {
+            Some(left) => RequestFormats::of(left).send(to).await.completed(left, to).await,
+            None => Delivery::own(Outcome::NothingSent),
+        };
+        if delivery.is_decided() {
             relabelling.on_dropped(dropped);
         }
-        delivery
+        delivery.of_changed_request(to).await
+    }
+
+    /// Withholds a 2xx: its counts are those of a part, or missing after a conversion to 1.0.
+    async fn of_changed_request(mut self, to: Recipient<'_>) -> Delivery {
+        if let Some((conn, answer)) = self.response.take_if(|_| self.outcome == Outcome::Stored) {
+            exchange::drain(to.context, to.slot, conn, &answer).await;
+            self.outcome = Outcome::StoredChanged;
+        }
+        self
     }
 
     /// Returns whether a request that the caller has sent itself needs [`Delivery::resume`].
@@ -95,55 +120,46 @@ impl Delivery {
 
     /// Continues the delivery of a snappy request that the caller has already sent unchanged.
     pub async fn resume(request: &WriteRequest, to: Recipient<'_>, sent: SendResult) -> Delivery {
-        let result = match sent {
-            Ok((conn, answer)) => RequestFormats::of(request).after_answer(to, conn, answer).await,
-            Err(error) => Err(error),
-        };
-        Delivery::after(request, to, result).await
+        let first = RequestFormats::of(request).after_first(to, sent).await;
+        first.completed(request, to).await
     }
 
     /// Completes a delivery from its first result: after a 5xx it resends without invalid series.
     /// Then it logs the outcome.
-    async fn after(request: &WriteRequest, to: Recipient<'_>, result: WriteResult) -> Delivery {
-        let delivery = match result {
+    async fn completed(mut self, request: &WriteRequest, to: Recipient<'_>) -> Delivery {
+        if self.code() >= Some(500) {
             // Boxed to keep the future of the common case small.
-            Ok(Some((conn, answer))) if answer.status >= 500 => {
-                Box::pin(Delivery::without_invalid_series(request, to, conn, answer)).await
-            }
-            result => Delivery { result, invalid_samples: 0 },
-        };
-        match &delivery.result {
-            Ok(Some((conn, answer))) => exchange::log_answer(to.context, to.id, conn, answer),
-            Ok(None) => exchange::log_taken(to.context, to.id),
-            Err(_) => {}
+            self = Box::pin(self.without_invalid_series(request, to)).await;
         }
-        delivery
+        match (&self.response, self.outcome) {
+            (Some((conn, answer)), _) => exchange::log_answer(to.context, to.id, conn, answer),
+            (None, Outcome::StoredChanged) => exchange::log_taken(to.context, to.id),
+            (None, _) => {}
+        }
+        self
     }
 
     /// After a 5xx, resends the request without its invalid series. Keeps the 5xx if there is
     /// nothing to repair.
     async fn without_invalid_series(
+        mut self,
         request: &WriteRequest,
         to: Recipient<'_>,
-        conn: UpstreamConn,
-        answer: AnswerHead,
     ) -> Delivery {
         let repaired = invalid_series::repair(request, to.context.decoded_bytes_max).ok().flatten();
         // An endpoint that sends Retry-After is busy. Do not resend early if the repair has only
         // sorted labels.
-        let pause = answer::retry_after(conn.head_of(&answer), to.context.clock.unix_now());
+        let pause = self.outcome.retry_after();
         let is_worth_a_try = |it: &Repaired| (it.series > 0 || pause.is_none()) && (to.may_send)();
-        let Some(repaired) = repaired.filter(is_worth_a_try) else {
-            return Delivery { result: Ok(Some((conn, answer))), invalid_samples: 0 };
-        };
+        let Some(repaired) = repaired.filter(is_worth_a_try) else { return self };
+        let Some((conn, answer)) = self.response.take() else { return self };
         let text = answer_text(&conn, &answer);
         exchange::discard(to.context, conn, &answer);
-        let result = match &repaired.request {
+        let mut delivery = match &repaired.request {
             Some(valid) => RequestFormats::of(valid).send(to).await,
-            None => Ok(None),
+            None => Delivery::own(Outcome::NothingSent),
         };
-        let mut delivery = Delivery { result, invalid_samples: 0 };
-        if matches!(delivery.status(), Some(WriteStatus::Taken | WriteStatus::Rejected)) {
+        if delivery.is_decided() {
             delivery.invalid_samples = repaired.samples;
             log_invalid_series(to, (answer.status, &text), &repaired);
             let message = format!("answers {}: {text}", answer.status);
@@ -151,41 +167,36 @@ impl Delivery {
             let (samples, examples) = (repaired.samples, repaired.named);
             to.context.losses.add(Loss { samples, examples, ..loss });
         }
-        // Discard the 2xx, whose counts cover only a part of the request.
-        if delivery.status() == Some(WriteStatus::Taken)
-            && let Ok(Some((conn, answer))) = std::mem::replace(&mut delivery.result, Ok(None))
-        {
-            exchange::discard(to.context, conn, &answer);
-        }
-        delivery
+        delivery.of_changed_request(to).await
     }
 
-    /// Classifies the response. Returns `None` if there was none.
+    /// Returns whether the request is acknowledged, or the endpoint has rejected it for good.
+    fn is_decided(&self) -> bool {
+        self.outcome.is_acknowledged() || self.status() == Some(WriteStatus::Rejected)
+    }
+
+    /// Classifies the endpoint's response, if there is one.
     pub fn status(&self) -> Option<WriteStatus> {
-        let answer = self.result.as_ref().ok()?.as_ref();
-        Some(answer.map_or(WriteStatus::Taken, |(conn, answer)| write_status(conn, answer)))
+        self.response.as_ref().map(|(conn, answer)| write_status(conn, answer))
     }
 
     /// Returns the HTTP status of the endpoint's response, if there is one.
     pub fn code(&self) -> Option<u16> {
-        Some(self.result.as_ref().ok()?.as_ref()?.1.status)
+        self.response.as_ref().map(|(_, answer)| answer.status)
     }
 
     /// Describes the result, as in "answers 503: no ingester" or "can't be reached".
     pub fn message(&self) -> String {
-        match &self.result {
-            Ok(Some((conn, answer))) => error_message(conn, answer),
-            Ok(None) => "has taken the request".to_owned(),
-            Err(error) => error.to_string(),
+        match (&self.response, self.error) {
+            (Some((conn, answer)), _) => error_message(conn, answer),
+            (None, Some(error)) => error.to_string(),
+            (None, None) => "has taken the request".to_owned(),
         }
     }
 
-    /// Returns the Retry-After of a 429 or 5xx, capped at [`RETRY_AFTER_MAX`].
-    pub fn retry_after(&self, to: Recipient<'_>) -> Option<Millis> {
-        let answered = self.result.as_ref().ok()?.as_ref();
-        let (conn, answer) = answered.filter(|_| self.status() >= Some(WriteStatus::Throttled))?;
-        let asked = answer::retry_after(conn.head_of(answer), to.context.clock.unix_now())?;
-        Some(asked.min(RETRY_AFTER_MAX))
+    /// Discards the response, and releases its connection.
+    pub fn discard(self, context: &SendContext<'_>) {
+        self.response.into_iter().for_each(|(conn, head)| exchange::discard(context, conn, &head));
     }
 }
 
@@ -204,10 +215,6 @@ fn log_invalid_series(to: Recipient<'_>, (status, text): (u16, &str), repaired: 
 
 const BAD_REQUEST: u16 = 400;
 const UNSUPPORTED_MEDIA_TYPE: u16 = 415;
-
-/// An endpoint's response for the source. `None` means that the endpoint accepted a converted
-/// request, and its response would mislead the source.
-pub type WriteResult = Result<Option<(UpstreamConn, AnswerHead)>, SendError>;
 
 /// A request and its cached conversions to snappy and to remote write 1.0, each made when an
 /// endpoint first needs it.
@@ -234,54 +241,49 @@ impl<'r> RequestFormats<'r> {
     }
 
     /// Sends the request in a format that the endpoint takes.
-    async fn send(&self, to: Recipient<'_>) -> WriteResult {
+    async fn send(&self, to: Recipient<'_>) -> Delivery {
         if to.endpoint().is_trial {
             to.context.counters.add_endpoint_answer(to.id.0, AnswerClass::of_status(204), None);
-            return Ok(None);
+            return Delivery::own(Outcome::NothingSent);
         }
         let refusal = &to.endpoint().history.version_2_unsupported;
         if self.request.protocol() == Protocol::V2 && refusal.is_on(to.context.now()) {
-            match self.send_version_1(to).await? {
-                // The endpoint now refuses 1.0, so its server must have been replaced. Try 2.0
-                // again.
-                Some((conn, answer)) if answer.status == UNSUPPORTED_MEDIA_TYPE => {
-                    exchange::discard(to.context, conn, &answer);
-                    refusal.end();
-                }
-                answered => return Ok(answered),
+            let delivery = self.send_version_1(to).await;
+            if delivery.outcome != Outcome::Unsupported {
+                return delivery;
             }
+            // The endpoint now refuses 1.0, so its server must have been replaced. Try 2.0 again.
+            delivery.discard(to.context);
+            refusal.end();
         }
-        let (conn, answer) = match self.request.encoding() {
-            Encoding::Snappy => to.send(self.request).await?,
-            Encoding::Zstd => Box::pin(self.send_zstd(to)).await?,
+        let sent = match self.request.encoding() {
+            Encoding::Snappy => to.send(self.request).await,
+            Encoding::Zstd => Box::pin(self.send_zstd(to)).await,
         };
-        self.after_answer(to, conn, answer).await
+        self.after_first(to, sent).await
     }
 
-    /// Sends the request again in 1.0 if this answer refuses 2.0.
-    async fn after_answer(
-        &self,
-        to: Recipient<'_>,
-        conn: UpstreamConn,
-        answer: AnswerHead,
-    ) -> WriteResult {
+    /// Sends the request again in 1.0 if the first response refuses 2.0.
+    async fn after_first(&self, to: Recipient<'_>, sent: SendResult) -> Delivery {
+        let first = Delivery::of_sent(sent, to);
         // A 400 may instead be about the samples, in which case 1.0 won't help.
-        let is_certain = answer.status != BAD_REQUEST;
-        if !refuses_version(self.request.protocol(), &conn, &answer)
+        let (is_certain, protocol) = (first.code() != Some(BAD_REQUEST), self.request.protocol());
+        if !first.response.as_ref().is_some_and(|it| refuses_version(protocol, &it.0, &it.1))
             || !is_certain && self.version_1(to).is_none()
         {
-            return Ok(Some((conn, answer)));
+            return first;
         }
-        exchange::discard(to.context, conn, &answer);
-        let sent = self.send_version_1(to).await;
+        first.discard(to.context);
+        // Boxed to keep the future of the common case small.
+        let delivery = Box::pin(self.send_version_1(to)).await;
         let Endpoint { name, history, .. } = to.endpoint();
-        if (is_certain || matches!(sent, Ok(None)))
+        if (is_certain || delivery.outcome.is_acknowledged())
             && history.version_2_unsupported.begin(to.context.now())
         {
             let line = format!("endpoint '{name}' does not take remote write 2.0, and gets 1.0");
             to.context.log.info(&line);
         }
-        sent
+        delivery
     }
 
     /// Returns the request converted to remote write 1.0, or `None` if its body can't be decoded.
@@ -306,16 +308,12 @@ impl<'r> RequestFormats<'r> {
         self.request.in_version_1(limit, lock().of_tenant(tenant.0)).ok()
     }
 
-    async fn send_version_1(&self, to: Recipient<'_>) -> WriteResult {
-        let request = self.version_1(to).ok_or(SendError::NotConvertible)?;
-        let (conn, answer) = to.send_again(request, Counter::Downgraded).await?;
-        if write_status(&conn, &answer) != WriteStatus::Taken {
-            return Ok(Some((conn, answer)));
-        }
-        // A 1.0 response has no written counts, so a 2.0 sender would assume that everything
-        // failed.
-        exchange::discard(to.context, conn, &answer);
-        Ok(None)
+    async fn send_version_1(&self, to: Recipient<'_>) -> Delivery {
+        let sent = match self.version_1(to) {
+            Some(request) => to.send_again(request, Counter::Downgraded).await,
+            None => Err(SendError::NotConvertible),
+        };
+        Delivery::of_sent(sent, to).of_changed_request(to).await
     }
 
     /// Sends a zstd request, and falls back to snappy if the endpoint refuses zstd.

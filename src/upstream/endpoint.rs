@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwapOption;
 
-use crate::base::limits::{ERROR_SHOWN_FOR, UNSUPPORTED_FORMAT_REMEMBERED, WAITING_REQUESTS_MAX};
+use crate::base::limits::{
+    ERROR_SHOWN_FOR, QUERY_TIMEOUT, UNSUPPORTED_FORMAT_REMEMBERED, WAITING_REQUESTS_MAX,
+};
 use crate::base::secret::Secret;
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
@@ -420,11 +422,28 @@ pub struct SendContext<'o> {
     /// Each source's name and newest credentials.
     pub sources: &'o KnownSources,
     pub losses: &'o LossList,
+    pub traffic: Traffic,
+}
+
+/// The kind of requests that a context sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Traffic {
+    Writes,
+    /// A query may take minutes, and its errors say nothing about whether data flows.
+    Queries,
 }
 
 impl SendContext<'_> {
     pub fn now(&self) -> Millis {
         self.clock.now()
+    }
+
+    /// Returns the longest wait for the next bytes of a response.
+    pub fn answer_timeout(&self, to: Destination) -> Millis {
+        match self.traffic {
+            Traffic::Writes => self.remote_timeout(to),
+            Traffic::Queries => self.remote_timeout(to).max(QUERY_TIMEOUT),
+        }
     }
 
     /// Returns the timeout for each of connecting, writing and awaiting the response. Another node,

@@ -25,7 +25,7 @@ use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{Destination, EndpointId, UpstreamConn, dial};
 use crate::upstream::dials::{Dialled, Dials};
-use crate::upstream::endpoint::{Endpoint, Recipient, SendContext};
+use crate::upstream::endpoint::{Endpoint, Recipient, SendContext, Traffic};
 use crate::upstream::net_error::{NetError, Operation, Reason};
 use crate::wire::http::answer::{
     self, AnswerFraming, AnswerHead, ParsedAnswer, RequestMethod, WriteStatus, is_html,
@@ -34,6 +34,7 @@ use crate::wire::http::body::Chunks;
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::head::{HeadError, Persistence};
 use crate::wire::http::redirect::CredentialPolicy;
+use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Why a request got no usable response.
@@ -63,6 +64,8 @@ pub enum SendError {
     NotLent,
     /// The endpoint has relabelling rules, and the request can't be decoded.
     NotRelabelled,
+    /// The relabelling rule with this index makes a series too large.
+    Overgrown(usize),
 }
 
 impl SendError {
@@ -73,6 +76,25 @@ impl SendError {
             SendError::TimedOut(error)
         } else {
             SendError::Unreachable(error)
+        }
+    }
+
+    /// Returns the error response for the source.
+    pub fn refusal(self) -> Refusal {
+        match self {
+            SendError::Unreachable(_) | SendError::Tls(_) | SendError::Proxy(_) => {
+                Refusal::EndpointUnreachable
+            }
+            SendError::NoCredentials => Refusal::EndpointLacksCredentials,
+            SendError::Unreadable => Refusal::EndpointUnreadable,
+            SendError::TimedOut(_) => Refusal::EndpointTimedOut,
+            SendError::NotLeading => Refusal::NoLeader,
+            SendError::NotRelabelled => Refusal::NotRelabelled,
+            SendError::Overgrown(_) => Refusal::Overgrown,
+            SendError::NotLent => Refusal::NotLent,
+            SendError::Redirected => Refusal::EndpointRedirects,
+            SendError::Head(error) => Refusal::Head(error),
+            SendError::NotConvertible => Refusal::EndpointTakesVersion1,
         }
     }
 
@@ -104,6 +126,10 @@ impl fmt::Display for SendError {
             }
             SendError::NotRelabelled => f.write_str(
                 "has write_relabel_configs, and the body is malformed or above --max-decoded",
+            ),
+            SendError::Overgrown(rule) => write!(
+                f,
+                "gets nothing of a request, because write_relabel_configs[{rule}] makes a series far too large (correct the rules, and reload)"
             ),
             SendError::Redirected => f.write_str("redirects, which is not followed"),
             SendError::Head(error) => write!(f, "can't be given the request's head ({error:?})"),
@@ -222,6 +248,9 @@ pub(super) async fn send_to(
 ) -> SendResult {
     let (now, begun) = context.clock.both();
     let result = try_send(context, slot, (to, now), may_send, outgoing).await;
+    if context.traffic == Traffic::Queries {
+        return result;
+    }
     if let Some(class) = answer_class(&result) {
         let span = result.is_ok().then(|| context.clock.nanos().since(begun));
         context.counters.add_endpoint_answer(endpoint.0, class, span);
@@ -252,6 +281,7 @@ fn answer_class(result: &SendResult) -> Option<AnswerClass> {
             | SendError::Head(_)
             | SendError::NotLent
             | SendError::NotRelabelled
+            | SendError::Overgrown(_)
             | SendError::NotConvertible,
         ) => None,
     }
@@ -403,6 +433,7 @@ fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&Send
             | SendError::Head(_)
             | SendError::NotLent
             | SendError::NotRelabelled
+            | SendError::Overgrown(_)
             | SendError::NotConvertible,
         ) => {}
         None => context.log.info(&format!("endpoint answers again ({place})")),
@@ -594,7 +625,9 @@ async fn write_and_read(
     let timeout = context.remote_timeout(conn.destination);
     let OutgoingRequest { head, bytes, range, method, .. } = outgoing;
     let answer_timeout = match conn.destination {
-        Destination::Endpoint(..) | Destination::Redirected(..) => timeout,
+        Destination::Endpoint(..) | Destination::Redirected(..) => {
+            context.answer_timeout(conn.destination)
+        }
         // Wait longer than the other node can take: it may wait for a leader, and then spend one
         // timeout each on connecting, writing and awaiting the endpoint's response.
         Destination::Node(..) => timeout.times(3).after(LEADER_WAIT_TIMEOUT),

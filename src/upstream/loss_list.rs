@@ -14,7 +14,7 @@ use crate::base::text::shortened;
 use crate::base::time::UnixMillis;
 use crate::runtime::copy_on_write::CopyOnWrite;
 pub use crate::upstream::assumptions::GroupLabels;
-use crate::upstream::assumptions::{Assumption, Assumptions, Ground};
+use crate::upstream::assumptions::{Assumption, Assumptions};
 use crate::wire::http::answer::WriteStatus;
 use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::labels::{describe, each_series};
@@ -299,11 +299,10 @@ impl LossList {
             listed,
             ..
         } = loss
-            && self.assumptions.is_rejection_expected(group, [from, to])
+            && let Some(ground) = self.assumptions.expected_rejection(group, [from, to])
         {
-            let (group, ground) = (group.clone(), Ground::Rejected);
             self.assumptions.add(Assumption {
-                group,
+                group: group.clone(),
                 ground,
                 span: [from, to],
                 count: samples,

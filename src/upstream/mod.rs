@@ -9,6 +9,8 @@
 //! | [`redirect`] | only after a 3xx: follows 307 and 308 |
 //! | [`hop`] | only if configured: the current credential, and the head for an outbound proxy |
 //! | [`exchange`] | one request and the head of its response, over a pooled [`conn`] |
+//!
+//! The result of each attempt is an [`outcome::Outcome`].
 
 pub mod assumptions;
 pub mod conn;
@@ -21,6 +23,7 @@ pub mod known_sources;
 mod lending;
 pub mod loss_list;
 pub mod net_error;
+pub mod outcome;
 pub mod redelivery;
 pub mod redirect;
 pub mod redirect_servers;

@@ -12,7 +12,8 @@ use crate::upstream::delivery::{Delivery, RequestFormats};
 use crate::upstream::endpoint::Recipient;
 use crate::upstream::exchange::{self, SendError};
 use crate::upstream::loss_list::LossCause;
-use crate::wire::http::answer::{WriteStatus, names_series_limit};
+use crate::upstream::outcome::{LimitKind, Outcome};
+use crate::wire::http::answer::WriteStatus;
 use crate::wire::http::credentials::Credentials;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -36,6 +37,8 @@ pub struct Losses {
     pub invalid_samples: u64,
     /// The reason for the last rejection.
     pub rejection: Option<UndeliverableReason>,
+    /// The endpoint has given a final response to some piece.
+    pub is_answered: bool,
 }
 
 /// Why a queued or held request was dropped instead of being stored.
@@ -60,6 +63,7 @@ impl fmt::Display for UndeliverableReason {
 /// An attempt that has left something to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedAttempt {
+    pub outcome: Outcome,
     /// The class of the endpoint's response, or `None` if there was no response.
     pub status: Option<WriteStatus>,
     /// The HTTP status of that response.
@@ -87,13 +91,14 @@ impl Redelivery {
         while let Some(piece) = self.pieces.pop() {
             let delivery = match (to.may_send)() {
                 true => send_with_newest_credentials(&piece, to).await,
-                false => Delivery { result: Err(SendError::NotLeading), invalid_samples: 0 },
+                false => Delivery::of_error(SendError::NotLeading),
             };
             self.losses.invalid_samples += delivery.invalid_samples;
             let (mut failed, status) = (None, delivery.status());
             let rejection = || UndeliverableReason::ByEndpoint(delivery.message());
-            match (status, &delivery.result) {
-                (Some(WriteStatus::Taken), _) => self.unsplittable_count = 0,
+            let outcome = delivery.outcome;
+            match (status, delivery.error) {
+                _ if outcome.is_acknowledged() => self.unsplittable_count = 0,
                 (Some(WriteStatus::TooLarge), _) => match self.halves(&piece, bytes_max) {
                     Some([first, second]) => {
                         to.context.counters.add(Counter::Halved, 1);
@@ -104,21 +109,20 @@ impl Redelivery {
                 (Some(WriteStatus::Rejected), _) => {
                     self.on_rejected(&piece, LossCause::Rejected, rejection(), to)
                 }
-                (None, Err(error)) if error.is_final() => {
-                    let rejection = UndeliverableReason::Unsendable(*error);
+                (None, Some(error)) if error.is_final() => {
+                    let rejection = UndeliverableReason::Unsendable(error);
                     self.on_rejected(&piece, LossCause::Rejected, rejection, to);
                 }
-                (
-                    Some(WriteStatus::Denied | WriteStatus::Throttled | WriteStatus::Failed) | None,
-                    _,
-                ) => {
-                    let (message, retry_after) = (delivery.message(), delivery.retry_after(to));
-                    failed =
-                        Some(FailedAttempt { status, code: delivery.code(), message, retry_after });
+                _ => {
+                    let (message, retry_after) = (delivery.message(), outcome.retry_after());
+                    let code = delivery.code();
+                    failed = Some(FailedAttempt { outcome, status, code, message, retry_after });
                     self.pieces.push(piece);
                 }
             }
-            if let Ok(Some((conn, answer))) = delivery.result {
+            self.losses.is_answered |=
+                failed.is_none() && (status.is_some() || outcome == Outcome::StoredChanged);
+            if let Some((conn, answer)) = delivery.response {
                 // Read a success's body to its end, so that the connection can be reused. An
                 // error's body was already awaited for its message.
                 match status {
@@ -144,9 +148,11 @@ impl Redelivery {
     ) -> Result<Losses, FailedAttempt> {
         loop {
             match self.try_once(to).await {
-                Err(FailedAttempt { status: Some(WriteStatus::Throttled), message, .. })
-                    if names_series_limit(&message) =>
-                {
+                Err(FailedAttempt {
+                    outcome: Outcome::Throttled { quota: LimitKind::Series, .. },
+                    message,
+                    ..
+                }) => {
                     let piece = self.pieces.pop().expect("a failed try leaves its piece");
                     self.on_rejected(
                         &piece,
@@ -217,7 +223,7 @@ async fn send_with_newest_credentials(request: &WriteRequest, to: Recipient<'_>)
     let denied = match is_expired {
         true => None,
         false => match Delivery::of(&RequestFormats::of(request), to).await {
-            delivery if delivery.status() == Some(WriteStatus::Denied) => Some(delivery),
+            delivery if delivery.outcome == Outcome::Denied => Some(delivery),
             delivery => return delivery,
         },
     };
@@ -225,18 +231,18 @@ async fn send_with_newest_credentials(request: &WriteRequest, to: Recipient<'_>)
         (None, Some(denied)) => return denied,
         (None, None) => request.clone(),
         (Some(head), denied) => {
-            if let Some(Delivery { result: Ok(Some((conn, answer))), .. }) = denied {
-                exchange::discard(to.context, conn, &answer);
-            }
+            denied.into_iter().for_each(|it| it.discard(to.context));
             to.context.counters.add(Counter::CredentialsRenewed, 1);
             request.with_common_head(&head)
         }
     };
     let delivery = Box::pin(Delivery::of(&RequestFormats::of(&renewed), to)).await;
-    match (delivery.status(), is_expired) {
-        (Some(WriteStatus::Taken), false) => sources.set_expired(request.source(), Some(&own)),
+    match (delivery.outcome, is_expired) {
+        (Outcome::Stored | Outcome::StoredChanged, false) => {
+            sources.set_expired(request.source(), Some(&own))
+        }
         // The newer credentials were denied too, so stop treating the request's own as expired.
-        (Some(WriteStatus::Denied), true) => sources.set_expired(request.source(), None),
+        (Outcome::Denied, true) => sources.set_expired(request.source(), None),
         _ => {}
     }
     delivery

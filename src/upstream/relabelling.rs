@@ -6,36 +6,38 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::base::time::Millis;
-use crate::relabel::rule::{Relabeller, Rule};
-use crate::wire::http::answer::WriteStatus;
+use crate::relabel::rule::{Overgrown, Relabeller, Rule};
 use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::error::BodyError;
 use crate::wire::remote_write::relabelled::{Relabelled, relabelled};
 use crate::wire::remote_write::snappy::BlockEncoder;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// A failed request is retried within this time, so an outage that lasts renews it.
-const FAILURE_REMEMBERED: Millis = Millis(10_000);
-
 thread_local! {
     /// Clearing new memory for each request would cost as much as decoding it.
     static BUFFERS: RefCell<(Decoder, BlockEncoder)> = RefCell::default();
 }
 
-/// All accesses are relaxed: the numbers guard no other data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RelabelError {
+    /// The request is malformed or too large.
+    Unreadable,
+    /// The rule with this index makes a series too large.
+    Overgrown(usize),
+}
+
+/// All accesses are relaxed: the counter guards no other data.
 #[derive(Debug, Default)]
 pub struct Relabelling {
     pub rules: Vec<Rule>,
     /// Shared with the endpoint's successors after reloads.
     dropped_samples: Arc<AtomicU64>,
-    failing_until: AtomicU64,
 }
 
 impl Relabelling {
     pub fn new(rules: Vec<Rule>, before: Option<&Relabelling>) -> Relabelling {
         let dropped_samples = before.map(|it| it.dropped_samples.clone()).unwrap_or_default();
-        Relabelling { rules, dropped_samples, failing_until: 0.into() }
+        Relabelling { rules, dropped_samples }
     }
 
     /// Returns the request for the endpoint, unless nothing is left of it, and the number of dropped samples.
@@ -43,29 +45,40 @@ impl Relabelling {
         &self,
         request: &WriteRequest,
         bytes_max: usize,
-    ) -> Result<(Option<WriteRequest>, u64), BodyError> {
-        BUFFERS.with_borrow_mut(|(decoder, encoder)| {
-            let (message, mut relabeller) =
-                (request.message(decoder, bytes_max)?, Relabeller::new(&self.rules));
-            let Relabelled { message, dropped_samples } =
-                relabelled(request.protocol(), &message, bytes_max, |it| relabeller.apply(it))?;
-            let block = (!message.is_empty()).then(|| encoder.encode(&message)).transpose()?;
-            Ok((block.map(|it| request.with_body(&it)), dropped_samples))
-        })
+    ) -> Result<(Option<WriteRequest>, u64), RelabelError> {
+        let Relabelled { message, dropped, .. } = self.relabelled(request, bytes_max)?;
+        let encode = || BUFFERS.with_borrow_mut(|(_, encoder)| encoder.encode(&message));
+        let block = (!message.is_empty()).then(encode).transpose();
+        let block = block.map_err(|_| RelabelError::Unreadable)?;
+        Ok((block.map(|it| request.with_body(&it)), dropped.iter().map(|it| it.len() as u64).sum()))
     }
 
-    /// Records the result of a request that was sent. `None`: it got no response.
-    pub fn on_sent(&self, status: Option<WriteStatus>, now: Millis) {
-        let until = if status.is_none_or(|it| it == WriteStatus::Failed) {
-            now.after(FAILURE_REMEMBERED).0
-        } else {
-            0
+    /// Returns for each sample of a request whether the rules drop it. Empty if they drop none.
+    pub fn filtered(&self, request: &WriteRequest, bytes_max: usize) -> Vec<bool> {
+        let relabelled = (!self.rules.is_empty()).then(|| self.relabelled(request, bytes_max).ok());
+        let Some(Relabelled { samples, dropped, .. }) = relabelled.flatten() else {
+            return Vec::new();
         };
-        self.failing_until.store(until, Ordering::Relaxed);
+        let mut filtered = vec![false; if dropped.is_empty() { 0 } else { samples }];
+        dropped.into_iter().for_each(|places| filtered[places].fill(true));
+        filtered
     }
 
-    pub fn is_failing(&self, now: Millis) -> bool {
-        now.0 < self.failing_until.load(Ordering::Relaxed)
+    fn relabelled(
+        &self,
+        request: &WriteRequest,
+        bytes_max: usize,
+    ) -> Result<Relabelled, RelabelError> {
+        let (mut relabeller, mut error) = (Relabeller::new(&self.rules), RelabelError::Unreadable);
+        let relabelled = BUFFERS.with_borrow_mut(|(decoder, _)| {
+            relabelled(request.protocol(), &request.message(decoder, bytes_max)?, bytes_max, |it| {
+                relabeller.apply(it).map_err(|Overgrown(rule)| {
+                    error = RelabelError::Overgrown(rule);
+                    BodyError::LabelsTooLong
+                })
+            })
+        });
+        relabelled.map_err(|_| error)
     }
 
     pub fn on_dropped(&self, samples: u64) {

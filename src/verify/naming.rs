@@ -118,8 +118,8 @@ fn relabelled(relabeller: &mut Relabeller<'_>, labels: &Labels) -> Option<Labels
     let mut labels =
         Vec::from_iter(labels.iter().map(|it| (it.0.as_bytes().into(), it.1.as_bytes().into())));
     let text = |it: &Cow<'_, [u8]>| String::from_utf8_lossy(it).into_owned();
-    relabeller
-        .apply(&mut labels)
+    // No storage has a series that the rules have overgrown.
+    (relabeller.apply(&mut labels) == Ok(true))
         .then(|| labels.iter().map(|it| (text(&it.0), text(&it.1))).collect())
 }
 
@@ -128,17 +128,14 @@ fn may_change(rule: &Rule, label: &str, sources: &[String]) -> bool {
     match rule.action {
         Action::Keep | Action::Drop | Action::KeepEqual | Action::DropEqual => false,
         Action::Replace | Action::HashMod | Action::Lowercase | Action::Uppercase => {
-            match rule.target_label.split_once('$') {
-                Some((start, _)) => label.starts_with(start),
-                None => rule.target_label == label,
-            }
+            rule.may_set(label)
         }
         Action::LabelDrop => is_match(label),
         Action::LabelKeep => !is_match(label),
-        Action::LabelMap => sources
-            .iter()
-            .filter(|it| *it != label && is_match(it))
-            .any(|it| rule.regex.replace_all(it.as_bytes(), &rule.replacement) == label.as_bytes()),
+        Action::LabelMap => sources.iter().filter(|it| *it != label && is_match(it)).any(|it| {
+            rule.regex.replace_all(it.as_bytes(), &rule.replacement, label.len())
+                == Ok(label.into())
+        }),
     }
 }
 

@@ -43,7 +43,7 @@ impl Selector {
                 Operator::Equal | Operator::NotEqual => Test::OneOf([value].into()),
                 Operator::Matches | Operator::NotMatches => {
                     let pattern = Pattern::new(&value);
-                    let fault = |why| format!("'{value}' is no regular expression: {why}");
+                    let fault = |why| format!("'{value}' {why}");
                     Test::Regex(value.clone(), pattern.map_err(fault)?)
                 }
             };

@@ -45,6 +45,9 @@ const ROOF: &str = "cli";
 /// Capabilities without any I/O.
 const PURE: [&str; 3] = ["base", "wire", "relabel"];
 
+/// Pure files in a capability that has no `io` folder.
+const PURE_FILES: [&str; 1] = ["upstream/outcome.rs"];
+
 /// Files whose job is state that threads share. They may name no socket, file, thread or clock.
 const SHARED: &[&str] = &[
     "cluster/cluster_handle.rs",
@@ -80,7 +83,9 @@ fn reach(path: &str, has_io: bool) -> Option<Reach> {
     let is_io = below.starts_with("io/") || below == "io.rs";
     Some(match place(name)? {
         _ if SHARED.contains(&path) => Reach::Shared,
-        _ if PURE.contains(&name) || (has_io && !is_io) => Reach::Pure,
+        _ if PURE.contains(&name) || PURE_FILES.contains(&path) || (has_io && !is_io) => {
+            Reach::Pure
+        }
         it if Some(it) >= place(ROOF) => Reach::Roof,
         _ => Reach::Io,
     })

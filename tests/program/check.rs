@@ -52,7 +52,8 @@ fn every_good_file_is_good() {
     for name in &names {
         let output = run(&folder, &["check", name]);
         assert_eq!(output.status.code(), Some(0), "{name}: {}", stderr(&output));
-        assert_eq!(stderr(&output), "", "{name}");
+        let is_of_direct_endpoints = |line: &str| line.contains("delays the others");
+        assert!(stderr(&output).lines().all(is_of_direct_endpoints), "{name}: {}", stderr(&output));
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(stdout.starts_with(&format!("{name} is good")), "{stdout}");
     }
@@ -76,6 +77,21 @@ fn every_bad_file_has_all_its_faults_reported_with_their_lines() {
     }
     assert!(wrong.is_empty(), "not as expected:\n{}", wrong.join("\n"));
     assert!(names.len() >= 20, "only {} files were read", names.len());
+}
+
+#[test]
+fn endpoints_that_delay_each_other_and_rules_for_a_replica_label_get_a_warning() {
+    let folder = crate::support::Folder::new();
+    let text = "replica_labels: [r]\nremote_write:\n- url: http://a/w\n- url: http://b/w\n  \
+        write_relabel_configs:\n  - {source_labels: [r], regex: one, action: drop}\n  \
+        - {regex: r, action: labeldrop}\n  - {target_label: r, replacement: x}\n  \
+        - {source_labels: [r], regex: x, action: keep}\n";
+    fs::write(folder.path().join("h.yml"), text).expect("a new file");
+    let output = run(folder.path(), &["check", "h.yml"]);
+    let (warned, parts) =
+        (stderr(&output), ["delivery: queued", "configs[0] never", "configs[1] never"]);
+    assert!(output.status.success() && warned.lines().count() == parts.len(), "{warned}");
+    assert!(warned.lines().zip(parts).all(|(line, part)| line.contains(part)), "{warned}");
 }
 
 #[test]

@@ -28,13 +28,18 @@ impl Program {
 
     /// Like [`Program::start`], with a command that becomes the program.
     pub fn start_by(mut command: Command, remote: &str, args: &[&str]) -> (Program, SocketAddr) {
-        let mut child = command
+        command
             .args(["-l", "127.0.0.1:0"])
-            .args(["-r", remote].iter().filter(|_| !remote.is_empty()))
-            .args(args)
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the command is there");
+            .args(["-r", remote].iter().filter(|_| !remote.is_empty()));
+        let program = Program::run(command.args(args));
+        let first = program.line();
+        let address = first.rsplit("binding address: ").next().expect("a last part");
+        let address = address.parse().expect("the first line tells the address");
+        (program, address)
+    }
+
+    pub fn run(command: &mut Command) -> Program {
+        let mut child = command.stderr(Stdio::piped()).spawn().expect("the command is there");
         let stderr = child.stderr.take().expect("it is piped");
         let (sender, lines) = channel();
         std::thread::spawn(move || {
@@ -42,11 +47,7 @@ impl Program {
                 let _ = sender.send(line);
             }
         });
-        let program = Program { child, lines };
-        let first = program.line();
-        let address = first.rsplit("binding address: ").next().expect("a last part");
-        let address = address.parse().expect("the first line tells the address");
-        (program, address)
+        Program { child, lines }
     }
 
     fn line(&self) -> String {

@@ -52,6 +52,7 @@ impl Program {
             .arg(binary)
             .args(args)
             .current_dir(dir)
+            .env("STATE_DIRECTORY", dir)
             .stdin(Stdio::null())
             .stdout(out)
             .stderr(err)

@@ -10,6 +10,7 @@ mod dice;
 mod judge;
 mod lateness;
 mod ledger;
+mod outcome;
 mod queue;
 mod rates;
 mod repair;

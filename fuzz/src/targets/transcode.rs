@@ -47,7 +47,7 @@ fn check(protocol: Protocol, message: &[u8]) {
     let halves = request.halves(DECODED_BYTES_MAX);
     let repaired = repair(&request, DECODED_BYTES_MAX);
     let [kept, dropped] =
-        [true, false].map(|stays| relabelled(protocol, message, DECODED_BYTES_MAX, |_| stays));
+        [true, false].map(|stays| relabelled(protocol, message, DECODED_BYTES_MAX, |_| Ok(stays)));
     // The reference has no bounds, so it reads only what has passed these.
     let mut known = ConvertedHistograms::default();
     let Ok(in_version_1) = request.in_version_1(DECODED_BYTES_MAX, known.of_tenant(0)) else {
@@ -60,7 +60,7 @@ fn check(protocol: Protocol, message: &[u8]) {
             Some(&all)
         );
         assert_eq!(
-            dropped.dropped_samples as usize,
+            dropped.dropped.iter().map(|it| it.len()).sum::<usize>(),
             all.iter().filter(|it| it.1 != Point::Exemplar as u8).count()
         );
     }

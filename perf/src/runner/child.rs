@@ -55,6 +55,8 @@ impl Child {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "TERM", "taskset", "--cpu-list", &recipe.cores]);
         command.args(&recipe.argv).current_dir(folder);
+        // The default hold directory goes with the run, and not into the user's home.
+        command.env("STATE_DIRECTORY", std::path::absolute(folder).during(&recipe.name)?);
         if pipes == Pipes::Open {
             command.stdin(Stdio::piped()).stdout(Stdio::piped());
         } else {

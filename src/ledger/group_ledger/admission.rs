@@ -5,7 +5,8 @@
 //!
 //! A standby that is further ahead is refused, as is one whose backlog piles up in a large group. The
 //! promoted source is not: the [wait ends](crate::ledger::rule::waits) instead, and the source is
-//! [paced](crate::ledger::state::pacing). [`GroupLedger::hindrance`] has the exceptions.
+//! [paced](crate::ledger::state::pacing). [`GroupLedger::hindrance`] has the exceptions,
+//! besides the 503 that stands for a lasting rate limit (`rate_limit.rs`).
 //!
 //! Nothing here asks the rule, and no refusal moves a deadline. So a refusal can't prolong the wait
 //! that causes it.
@@ -66,6 +67,15 @@ impl GroupLedger {
         Push { position, .. }: Push,
         now: Millis,
     ) -> Result<Obstacles, Admission> {
+        if self.is_leading_source(source) && self.is_behind_limit(source, samples, now) {
+            let own = &mut self.sources[source];
+            if own.flow.current(now).is_none() {
+                // Their pauses have just become shorter.
+                self.held.set_ready_where(|it| it.source == source);
+            }
+            own.flow.on_refused(Hindrance::Refused(own.id), now);
+            return Err(Admission::Behind);
+        }
         let oldest = self.held.oldest_position();
         let may_be_ahead = oldest.saturating_add(self.waits().window_ms()) < position;
         let may_pile_up = self.held.bytes() > PILED_BYTES_MAX

@@ -4,6 +4,7 @@ use super::decision_cache::DecisionCache;
 use super::{Answer, Batch, GroupLedger, LimitKind, Push, minute_of};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
+use crate::ledger::attempt::Attempt;
 use crate::ledger::rule::reason::Reason;
 use crate::ledger::rule::{LedgerRole, Next, Rule};
 use crate::ledger::state::gaps::GapKind;
@@ -134,7 +135,8 @@ impl GroupLedger {
         self.held.pin(index);
         self.batches_in_flight += 1;
         let (request, taken_at) = (self.held[index].id, self.outage.taken_at());
-        Some(Batch { request, places, index, forwarded: None, taken_at })
+        let (is_proof, filtered) = (true, Vec::new());
+        Some(Batch { request, places, index, forwarded: None, taken_at, is_proof, filtered })
     }
 
     /// Returns whether a sample is older than the stored one, and not merely sent out of order by
@@ -325,8 +327,22 @@ impl GroupLedger {
         }
     }
 
+    /// Notes which endpoints and samples an attempt has reached. Without this call,
+    /// [`GroupLedger::on_answer`] takes the answer for the storage's own, about the whole batch.
+    pub fn on_attempt(&mut self, batch: &mut Batch, attempt: &Attempt, now: Millis) {
+        batch.is_proof = self.failing_endpoints.on_attempt(attempt);
+        if attempt.filtered.len() == batch.places.len() {
+            let marked = batch.places.iter().zip(&attempt.filtered);
+            batch.filtered = marked.filter(|it| *it.1).map(|it| *it.0).collect();
+        }
+        if attempt.is_rate_limited {
+            self.rate_limit.on_limited(attempt.direct_endpoints, now);
+        }
+    }
+
     pub fn on_answer(&mut self, batch: Batch, answer: Answer, now: Millis) {
-        let Batch { index: request, places, forwarded, taken_at, .. } = batch;
+        let is_given_up = self.is_given_up_at_limit(&batch, answer, now);
+        let Batch { index: request, places, forwarded, taken_at, is_proof, filtered, .. } = batch;
         self.batches_in_flight -= 1;
         let source = self.held[request].source;
         match forwarded {
@@ -339,7 +355,9 @@ impl GroupLedger {
         let is_final = match answer {
             Answer::Stored | Answer::Rejected | Answer::Denied => true,
             Answer::Throttled { quota, .. } => {
-                quota == LimitKind::Series && !self.sources[promoted].retries.retries_after_429()
+                is_given_up
+                    || quota == LimitKind::Series
+                        && !self.sources[promoted].retries.retries_after_429()
             }
             Answer::Failed { .. } => false,
         };
@@ -347,6 +365,7 @@ impl GroupLedger {
             Answer::Failed { retry_after } | Answer::Throttled { retry_after, .. } if !is_final => {
                 self.on_failed((request, places.len()), (retry_after, taken_at), now)
             }
+            _ if is_given_up || !is_proof => false,
             _ => {
                 match answer {
                     Answer::Denied => self.outage.end(),
@@ -385,9 +404,11 @@ impl GroupLedger {
         if links.iter().any(|link| self.table[self.held[*link].series].held != *link) {
             links.sort_by_key(|link| self.held[*link].time);
         }
+        let is_filtered = |link: &Link| filtered.binary_search(&link.place).is_ok();
         for link in links.iter().copied() {
             let turn = std::mem::replace(&mut self.held[link].turn, Turn::InOrder);
             match answer {
+                _ if is_filtered(&link) => self.on_decided(link, Answer::Stored, now),
                 Answer::Denied => self.on_denied(link),
                 _ if is_final => self.on_decided(link, answer, now),
                 // A storage that throttles keeps part of the request, so earlier samples are too late.
@@ -399,12 +420,13 @@ impl GroupLedger {
                 _ => self.on_refused(link, RetryCause::Failed),
             }
         }
-        let series: Vec<_> = links.into_iter().map(|link| self.held[link].series).collect();
+        let series: Vec<_> = links.iter().map(|link| self.held[*link].series).collect();
         series.iter().for_each(|index| self.table[*index].flight.on_answered());
         if is_probe_due {
             // Without a live source in a seat, each of its sources counts as promoted.
             let is_own = self.is_promoted_own(request) && self.sources[source].is_live;
-            self.choose_probe(if is_own { &[] } else { &series });
+            let failed = links.iter().filter(|it| !is_own && !is_filtered(it));
+            self.choose_probe(&Vec::from_iter(failed.map(|link| self.held[*link].series)));
         }
         if !is_final {
             self.give_up_if_hopeless(request, now);

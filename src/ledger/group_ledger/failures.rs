@@ -8,8 +8,8 @@
 //! | a standby's | retried. Once the endpoints have taken other requests meanwhile, the promoted source's samples overtake them. If those are stored, the standby's are given up |
 //! | the promoted source's, acknowledged | retried for good, as it would retry them itself. They block their own series, until an operator skips them |
 //!
-//! A short rate limit reaches the sender as a 503, see `rate_limit.rs`. Most senders drop a request
-//! after a 429 that does reach them. The ledger retries it until the sender moves on, and
+//! A short rate limit reaches the sender as a 503, and `rate_limit.rs` deals with one that lasts.
+//! Most senders drop a request after a 429 that does reach them. The ledger retries it until the sender moves on, and
 //! then gives it up. It still covers its rounds: the storage may have it, and has asked for less.
 //!
 //! Each request has its own pause. A pause of the group would delay requests that the endpoints take.
@@ -91,8 +91,10 @@ impl GroupLedger {
         let due = if is_left { Millis(u64::MAX) } else { request.retry.due };
         let promoted = self.promoted_in_chain(sample.series, self.table[sample.series].held);
         let holds_up = promoted.is_some_and(|(promoted, newest)| {
-            // With memory short, its later samples are refused instead of held.
-            let has_later = newest > sample.time || self.room >= Room::Short;
+            // With memory short or under a lasting limit, its later samples are refused instead of held.
+            let has_later = newest > sample.time
+                || self.room >= Room::Short
+                || request.is_handed_over && self.is_limit_lasting(promoted, self.ticked_at);
             promoted != request.source || has_later && !is_left
         });
         // A long Retry-After, or a standby's long backoff, must not hold up the promoted source.

@@ -1,38 +1,74 @@
-//! Decides whether a sender gets 503 in place of a rate limit's 429.
+//! Ends a hand-over under a rate limit that lasts.
 //!
-//! Prometheus drops a request on a 429, and keeps it on a 503. Most rate limits pass within seconds,
-//! so the 503 saves those rounds. Under a limit that lasts, the sender would fall behind for ever,
-//! and no fresh sample would be stored. So it gets the 429 once its samples are a minute old.
+//! A sender gets 503 for a 429 [while its samples are fresh](crate::upstream::outcome), and then
+//! drops them. So it stays about a minute behind. Held samples have no such end. At a failover there
+//! is a minute of them, and a storage that takes 80 % of the rate would never work that off.
 //!
-//! The ledger sees such a 503 as a failure like any other.
+//! So once a limit has lasted for a minute, and unless the senders retry a 429 themselves:
+//!
+//! * a hand-over's samples are given up if they get a 429 at a minute's age, as their sender would;
+//! * the promoted source keeps the requests that would queue behind those. What we acknowledge to
+//!   it is retried for good, so the backlog would only be renewed.
+//!
+//! With several direct endpoints, the healthy ones would wait for either. There the minute is 15 s,
+//! and the promoted source's held samples are given up like a hand-over's.
 
 use crate::base::time::{Millis, UnixMillis};
-use crate::ledger::group_ledger::{Answer, Batch, GroupLedger, LimitKind};
-
-/// The age up to which samples are worth a retry: alerts commonly tolerate a minute's delay.
-const RETRIED_AGE_MAX: Millis = Millis(60_000);
-/// The shortest pause that `Retry-After` can ask for.
-const PAUSE_MIN: Millis = Millis(1_000);
+use crate::ledger::group_ledger::{Answer, Batch, GroupLedger, LimitKind, time_of};
+use crate::ledger::state::held::{RetryCause, State};
+use crate::ledger::state::sources::Slot;
+use crate::upstream::outcome::RETRIED_AGE_MAX;
+use crate::wire::remote_write::samples::Sample;
 
 impl GroupLedger {
-    /// Returns the time before which the sender must retry this batch, if it is to keep it.
-    pub fn retry_deadline(&self, batch: &Batch) -> Option<UnixMillis> {
+    /// Returns the time from which the age of a waiting sender's samples counts. Samples from the
+    /// future have none, since they would not age.
+    pub fn scraped_at(&self, batch: &Batch) -> Option<UnixMillis> {
         let time = self.held[batch.index].oldest_scraped.unwrap_or(batch.forwarded?.position);
-        // Samples from the future would not age.
-        let is_current = UnixMillis(time).before(RETRIED_AGE_MAX).0 < self.present;
-        is_current.then(|| UnixMillis(time).after(RETRIED_AGE_MAX))
+        Some(UnixMillis(time)).filter(|it| it.before(RETRIED_AGE_MAX).0 < self.present)
     }
-}
 
-impl Answer {
-    /// Turns a rate limit into a failure, if its retry would come before the deadline.
-    #[must_use]
-    pub fn for_sender(self, retry_deadline: Option<UnixMillis>, now: UnixMillis) -> Answer {
-        let Answer::Throttled { retry_after, quota: LimitKind::Rate } = self else { return self };
-        let pause = retry_after.unwrap_or_default().max(PAUSE_MIN);
-        match Some(now.after(pause)) < retry_deadline {
-            true => Answer::Failed { retry_after: Some(pause) },
-            false => self,
-        }
+    /// Returns whether this answer ends the retries of a held batch.
+    pub fn is_given_up_at_limit(&self, batch: &Batch, answer: Answer, now: Millis) -> bool {
+        let Answer::Throttled { quota: LimitKind::Rate, .. } = answer else { return false };
+        let request = &self.held[batch.index];
+        let is_old = |place: &u32| {
+            let time = UnixMillis(request.samples[*place as usize].time);
+            time.after(self.rate_limit.age_max()).0 <= self.present
+        };
+        let delays_others = self.rate_limit.direct_endpoints > 1
+            && batch.forwarded.is_none()
+            && self.is_leading_source(request.source);
+        (request.is_handed_over || delays_others)
+            && self.is_limit_lasting(request.source, now)
+            && batch.places.iter().all(is_old)
+    }
+
+    /// Returns whether a limit has lasted, and this source would drop a request after a 429. A standby
+    /// has never had one, so its replicas show what it would do.
+    pub(super) fn is_limit_lasting(&self, source: Slot, now: Millis) -> bool {
+        let mut replicas = self.sources[source].replicas.iter().copied().chain([source]);
+        self.rate_limit.is_lasting(now)
+            && !replicas.any(|it| self.sources[it].retries.retries_after_429())
+    }
+
+    /// Returns whether a request would queue behind a hand-over's samples that a lasting limit holds
+    /// back.
+    pub(super) fn is_behind_limit(&self, source: Slot, samples: &[Sample], now: Millis) -> bool {
+        let is_behind = |sample: &Sample| {
+            let index = self.table.find(sample.series)?;
+            let link = self.first_refused(index, self.table[index].held)?;
+            let (held, request) = (&self.held[link], &self.held[link.request]);
+            Some(
+                held.state == State::Refused(RetryCause::Throttled)
+                    && held.time < time_of(sample)
+                    && request.source == source
+                    && request.is_handed_over,
+            )
+        };
+        self.refused > 0
+            && self.rate_limit.direct_endpoints == 1
+            && self.is_limit_lasting(source, now)
+            && samples.iter().any(|it| is_behind(it) == Some(true))
     }
 }

@@ -26,6 +26,7 @@ use crate::election::group_view::{Epoch, Peer};
 use crate::election::mirror_state::MirrorReach;
 use crate::election::source::{GroupId, SourceId};
 use crate::election::source_state::SourceState;
+use crate::ledger::attempt::Attempt;
 use crate::ledger::group_ledger::transfer::TableExport;
 use crate::ledger::group_ledger::{
     Admission, Answer, Batch, DenialTimeout, GroupLedger, LedgerSettings, Room,
@@ -53,6 +54,7 @@ use crate::ledger::state::flow::{EndpointHealth, PromotedFlow};
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::label_watch::{LabelWatch, WatchContext};
 use crate::ledger::state::sources::Slot;
+use crate::upstream::assumptions::Ground;
 use crate::upstream::endpoint::LogRateLimit;
 use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::samples::{Alias, Reading, Sample};
@@ -191,8 +193,8 @@ pub struct Outgoing {
     pub content: OutgoingContent,
     /// How long the request is retried if the endpoints refuse its credentials.
     pub denial_timeout: DenialTimeout,
-    /// See [`GroupLedger::retry_deadline`]. `None` unless the source awaits the response.
-    pub retry_deadline: Option<UnixMillis>,
+    /// See [`GroupLedger::scraped_at`]. `None` unless the source awaits the response.
+    pub scraped_at: Option<UnixMillis>,
     /// Tells the driver what the response refers to.
     ticket: Ticket,
 }
@@ -477,8 +479,8 @@ impl LedgerDriver {
         {
             self.context.losses.assumptions.expect_rejections(
                 self.group.name.labels(),
-                before,
-                at.unix_now,
+                Ground::Rejected,
+                [before, at.unix_now],
             );
             self.ranking.await_unheard(at.now);
             self.follow_election(Some(source), at);
@@ -615,9 +617,8 @@ impl LedgerDriver {
                 has_metadata,
             }),
         };
-        let retry_deadline = batch.as_ref().and_then(|it| self.ledger.retry_deadline(it));
-        let outgoing =
-            goes.then(|| Outgoing { retry_deadline, ..forwarded(&body, content, batch) });
+        let scraped_at = batch.as_ref().and_then(|it| self.ledger.scraped_at(it));
+        let outgoing = goes.then(|| Outgoing { scraped_at, ..forwarded(&body, content, batch) });
         self.keep(id, body);
         IntakeOutcome::Taken { outgoing, is_held, paced: is_paced.then_some(id) }
     }
@@ -740,7 +741,7 @@ impl LedgerDriver {
                 request,
                 content,
                 denial_timeout,
-                retry_deadline: None,
+                scraped_at: None,
                 ticket,
             });
         }
@@ -758,6 +759,14 @@ impl LedgerDriver {
         self.unread.iter().position(|body| leads && self.ranking.is_best(body.source.id))
     }
 
+    pub fn on_attempt(&mut self, mut outgoing: Outgoing, attempt: &Attempt, at: Moment) {
+        if let Ticket::Forwarded(Some(batch)) | Ticket::Held(batch) = &mut outgoing.ticket {
+            self.ledger.on_attempt(batch, attempt, at.now);
+        }
+        self.on_answer(outgoing, attempt.answer, at);
+    }
+
+    /// Like [`LedgerDriver::on_attempt`], for an answer of all endpoints about the whole request.
     pub fn on_answer(&mut self, outgoing: Outgoing, answer: Answer, at: Moment) {
         self.unanswered -= 1;
         if answer == Answer::Rejected
@@ -779,7 +788,9 @@ impl LedgerDriver {
             Ticket::Held(batch) => {
                 let place = self.in_flight.iter().position(|it| *it == batch.request);
                 place.into_iter().for_each(|place| _ = self.in_flight.swap_remove(place));
-                self.handovers.on_answer(Some(batch.request), batch.places.len() as u64, answer);
+                let is_lost = self.ledger.is_given_up_at_limit(&batch, answer, at.now);
+                let counted = if is_lost { Answer::Rejected } else { answer };
+                self.handovers.on_answer(Some(batch.request), batch.places.len() as u64, counted);
                 self.on_batch_answered(batch, answer, at.now);
             }
             Ticket::Unread => {
@@ -896,7 +907,7 @@ impl HeldBody {
             request: self.request.clone(),
             content,
             denial_timeout,
-            retry_deadline: None,
+            scraped_at: None,
             ticket,
         }
     }

@@ -159,6 +159,8 @@ pub struct HeldRequest {
     pub is_paced: bool,
     /// The promoted source's samples may wait no longer, as of the last tick.
     pub is_overdue: bool,
+    /// The promoted source of its seat has changed while it was held.
+    pub is_handed_over: bool,
     pub custody: Custody,
     pub retry: Retry,
     /// Some samples wait for the ledger's next attempt.
@@ -255,6 +257,7 @@ impl HeldRequests {
             has_waited: false,
             is_paced: false,
             is_overdue: false,
+            is_handed_over: false,
             custody: Custody::Ledger,
             retry: Retry::default(),
             awaits_retry: false,

@@ -16,6 +16,7 @@ pub mod overlap;
 pub mod pacing;
 pub mod pairing;
 pub mod progress;
+pub mod rate_limit;
 pub mod retries;
 pub mod same_targets;
 pub mod scrapes;

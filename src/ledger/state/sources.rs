@@ -61,7 +61,7 @@ const SLOTS_KEPT_UNUSED: usize = 16;
 #[derive(Debug)]
 pub struct Source {
     pub id: SourceId,
-    seat: u32,
+    pub seat: u32,
     /// This source only fills gaps in series that the promoted source sends before and after.
     pub defers_to_preferred: bool,
     /// The last final response to this source's samples was 401 or 403.

@@ -17,6 +17,7 @@ use crate::wire::http::answer::{AnswerFraming, AnswerHead, RequestMethod};
 use crate::wire::http::body::Chunks;
 use crate::wire::http::head::{Persistence, Version};
 use crate::wire::http::reply::{self, MISDIRECTED, Refusal};
+use crate::wire::remote_write::announcement::Intent;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -39,8 +40,8 @@ impl SourceConn {
         request: &InboundRequest,
         body_bytes: usize,
         (requests, bytes, outcome): RequestCounters,
-        mut upstream: UpstreamConn,
-        mut answer: AnswerHead,
+        upstream: UpstreamConn,
+        answer: AnswerHead,
     ) -> Result<Persistence, RequestError> {
         let effect = SenderReaction::of_status(answer.status);
         self.resolver.on_answered(effect);
@@ -49,6 +50,17 @@ impl SourceConn {
         if requests == Counter::Forwarded && effect != SenderReaction::Done {
             self.core.handle.counters.add(Counter::EndpointRefused, 1);
         }
+        self.core.on_answer(outcome, request.began);
+        self.pass_answer(request, upstream, answer).await
+    }
+
+    /// Like [`SourceConn::forward_answer`], and counts nothing.
+    pub(super) async fn pass_answer(
+        &mut self,
+        request: &InboundRequest,
+        mut upstream: UpstreamConn,
+        mut answer: AnswerHead,
+    ) -> Result<Persistence, RequestError> {
         let framing = framing_for(&answer, request.version);
         let persistence = match framing {
             AnswerFraming::UntilClose => Persistence::Close,
@@ -67,8 +79,7 @@ impl SourceConn {
             upstream.reader.bytes = rewritten;
             answer.bytes = head_bytes;
         }
-        self.core.on_answer(outcome, request.began);
-        self.copy_answer(&answer, request.version, upstream).await?;
+        self.copy_answer(&answer, request, upstream).await?;
         Ok(persistence)
     }
 
@@ -156,18 +167,18 @@ impl SourceConn {
     async fn copy_answer(
         &mut self,
         answer: &AnswerHead,
-        version: Version,
+        request: &InboundRequest,
         mut upstream: UpstreamConn,
     ) -> Result<(), RequestError> {
         let surplus = match answer.framing {
             AnswerFraming::Length(length) => {
-                self.copy_fixed_length_body(&mut upstream, answer.bytes, length).await?
+                self.copy_fixed_length_body(&mut upstream, answer.bytes, length, request).await?
             }
             AnswerFraming::Chunked => {
-                self.copy_chunks(&mut upstream, answer.bytes, version).await?
+                self.copy_chunks(&mut upstream, answer.bytes, request).await?
             }
             AnswerFraming::UntilClose => {
-                return self.copy_until_close(&mut upstream, answer.bytes, version).await;
+                return self.copy_until_close(&mut upstream, answer.bytes, request).await;
             }
         };
         // Surplus bytes after the response could be mistaken for the response to the next request.
@@ -184,6 +195,7 @@ impl SourceConn {
         upstream: &mut UpstreamConn,
         head_bytes: usize,
         length: u64,
+        request: &InboundRequest,
     ) -> Result<usize, RequestError> {
         let mut left = (head_bytes as u64).saturating_add(length);
         loop {
@@ -194,7 +206,7 @@ impl SourceConn {
             if left == 0 {
                 return Ok(upstream.reader.bytes.len());
             }
-            self.read_more(upstream).await?;
+            self.read_more(upstream, request).await?;
         }
     }
 
@@ -204,8 +216,9 @@ impl SourceConn {
         &mut self,
         upstream: &mut UpstreamConn,
         head_bytes: usize,
-        version: Version,
+        request: &InboundRequest,
     ) -> Result<usize, RequestError> {
+        let version = request.version;
         let mut chunks = Chunks::default();
         let mut body_start = head_bytes;
         loop {
@@ -225,7 +238,7 @@ impl SourceConn {
                 return Ok(upstream.reader.bytes.len());
             }
             body_start = 0;
-            self.read_more(upstream).await?;
+            self.read_more(upstream, request).await?;
         }
     }
 
@@ -234,9 +247,9 @@ impl SourceConn {
         &mut self,
         upstream: &mut UpstreamConn,
         head_bytes: usize,
-        version: Version,
+        request: &InboundRequest,
     ) -> Result<(), RequestError> {
-        let in_chunks = version == Version::Http11;
+        let in_chunks = request.version == Version::Http11;
         let mut data_start = head_bytes;
         loop {
             if in_chunks {
@@ -245,7 +258,9 @@ impl SourceConn {
             let piece = upstream.reader.bytes.len();
             self.write_prefix(&mut upstream.reader.bytes, piece).await?;
             data_start = 0;
-            match exchange::read_more(upstream, &self.slot, self.answer_due(upstream)).await {
+            match exchange::read_more(upstream, &self.slot, self.answer_due(upstream, request))
+                .await
+            {
                 Ok(0) if in_chunks => {
                     let mut last = b"0\r\n\r\n".to_vec();
                     let piece = last.len();
@@ -258,23 +273,25 @@ impl SourceConn {
         }
     }
 
-    async fn read_more(&self, upstream: &mut UpstreamConn) -> Result<(), RequestError> {
+    async fn read_more(
+        &self,
+        upstream: &mut UpstreamConn,
+        request: &InboundRequest,
+    ) -> Result<(), RequestError> {
         let bytes = &mut upstream.reader.bytes;
         if bytes.is_empty() && bytes.capacity() < BUFFER_BYTES {
             // The response is long, so read it in larger pieces.
             bytes.reserve(BUFFER_BYTES);
         }
-        match exchange::read_more(upstream, &self.slot, self.answer_due(upstream)).await {
+        match exchange::read_more(upstream, &self.slot, self.answer_due(upstream, request)).await {
             Ok(0) | Err(_) => Err(RequestError::Gone),
             Ok(_) => Ok(()),
         }
     }
 
     /// Returns the deadline for the next read of an upstream response.
-    fn answer_due(&self, upstream: &UpstreamConn) -> Millis {
-        let config = self.core.config();
-        let timeout = self.core.send_context(&config).remote_timeout(upstream.destination);
-        self.core.now().after(timeout)
+    fn answer_due(&self, upstream: &UpstreamConn, request: &InboundRequest) -> Millis {
+        self.core.now().after(request.send_context(&self.core).answer_timeout(upstream.destination))
     }
 
     /// Writes the first `piece` bytes of `bytes` to the source; the rest moves to the front.
@@ -320,7 +337,7 @@ impl SourceConn {
     /// Refuses a request that was read to its end.
     pub(super) async fn refuse(&mut self, refusal: Refusal, request: &InboundRequest) -> NextStep {
         self.resolver.on_answered(SenderReaction::Retry);
-        if refusal.status().0 == 503 {
+        if refusal.status().0 == 503 && request.intent != Intent::Query {
             self.resolver.on_refused(refusal);
         }
         self.list_if_lost(refusal, Some(request));
@@ -348,7 +365,7 @@ impl SourceConn {
     ) -> NextStep {
         let RequestError::Refused(refusal) = error else { return NextStep::Close };
         self.list_if_lost(refusal, request);
-        if refusal.status().0 == 503 {
+        if refusal.status().0 == 503 && request.is_none_or(|it| it.intent != Intent::Query) {
             // The source is alive and will obey Retry-After, so it must not count as lost.
             self.resolver.on_refused_unread();
             self.resolver.on_refused(refusal);

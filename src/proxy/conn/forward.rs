@@ -11,14 +11,14 @@ use crate::base::limits::TIMESTAMP_PROBE_EVERY;
 use crate::base::time::UnixMillis;
 use crate::proxy::conn::answer::FORWARDED;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
-use crate::proxy::fan_out::{self, EndpointResult, RetryOwner, refusal_for_send_error};
+use crate::proxy::fan_out::{self, RetryOwner};
 use crate::runtime::body_budget::BudgetShare;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::delivery::Delivery;
 use crate::upstream::endpoint::{Endpoint, Recipient};
 use crate::upstream::exchange::{
-    OutgoingRequest, SendResult, error_message, log_taken, write_status,
+    OutgoingRequest, SendError, SendResult, error_message, log_taken, write_status,
 };
 use crate::upstream::loss_list::{Loss, LossCause};
 use crate::wire::http::head::{Framing, Persistence};
@@ -78,7 +78,7 @@ impl SourceConn {
         };
         let (sent, lent) = self.send(request, head, body, first).await;
         self.take_back(lent);
-        let (upstream, answer) = sent.map_err(refusal_for_send_error)?;
+        let (upstream, answer) = sent.map_err(SendError::refusal)?;
         if request.intent == Intent::Metrics
             && let Some(cause) = LossCause::of(write_status(&upstream, &answer))
         {
@@ -201,14 +201,14 @@ impl SourceConn {
             let _in_flight = resolver.in_flight();
             Delivery::resume(write, to, sent).await
         };
-        let result =
-            EndpointResult::of(delivery, to, write, RetryOwner::Source).into_fan_out_result(core);
+        let delivery = fan_out::settle(delivery, to, write, (RetryOwner::Source, 1));
+        let result = fan_out::combine(core, &context, [(0, delivery)]);
         self.answer_forwarded((request, write), result.answer?, None).await
     }
 
     /// Rewrites a common head for the endpoint `to`. The result has a `Content-Length`, even if the
     /// body arrived chunked.
-    fn write_own_head(
+    pub(super) fn write_own_head(
         &mut self,
         request: &InboundRequest,
         body_bytes: usize,
@@ -220,14 +220,14 @@ impl SourceConn {
         let context = self.core.send_context(&request.config);
         let to = Recipient { context: &context, slot: &self.slot, id: to, may_send: &|| true };
         let (own, credentials) =
-            to.head_for(&self.endpoint_head, || false).map_err(refusal_for_send_error)?;
+            to.head_for(&self.endpoint_head, || false).map_err(SendError::refusal)?;
         self.endpoint_head = own;
         Ok((Framing::Length(body_bytes as u64), credentials))
     }
 
     /// Sends the request to endpoint `id` from the buffer that it was read into. Pass the returned
     /// buffer to `take_back`.
-    async fn send(
+    pub(super) async fn send(
         &mut self,
         request: &InboundRequest,
         (framing, credentials): (Framing, CredentialPolicy),
@@ -238,7 +238,7 @@ impl SourceConn {
         let outgoing = OutgoingRequest { credentials, ..outgoing };
         let _in_flight = self.resolver.in_flight();
         let may_send = || request.is_passing || self.resolver.group().may_send(|| self.core.now());
-        let context = self.core.send_context(&request.config);
+        let context = request.send_context(&self.core);
         let to = Recipient { context: &context, slot: &self.slot, id, may_send: &may_send };
         let sent = match request.announcement {
             // Not remote write: the client follows redirects itself, as a browser does.

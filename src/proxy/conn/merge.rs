@@ -222,20 +222,20 @@ impl SourceConn {
                 || core.journal.copies == Some(ClusterMode::Mirror)
                 || !has_single_source(seat));
         let recorded_for = is_recorded.then(|| resolver.source());
-        let retry_owner = RetryOwner::Ledger(outgoing.retry_deadline);
-        let FanOutResult { answer, outcome } =
+        let retry_owner = RetryOwner::Ledger(outgoing.scraped_at);
+        let FanOutResult { answer, attempt } =
             fan_out::send(core, slot, seat, recorded_for, (request, retry_owner)).await;
         self.yield_if_catching_up().await;
-        core.lock(&resolver.ledger().ledger).await.on_answer(outgoing, outcome, core.moment());
+        core.lock(&resolver.ledger().ledger).await.on_attempt(outgoing, &attempt, core.moment());
         let answer = match answer {
             // The endpoint's 2xx covers only a part of the request, so we respond ourselves.
-            Ok(Some((upstream, head))) if is_part && outcome == Answer::Stored => {
+            Ok(Some((upstream, head))) if is_part && attempt.answer == Answer::Stored => {
                 exchange::discard(&core.send_context(&core.config()), upstream, &head);
                 Ok(None)
             }
             answer => answer,
         };
-        (answer, outcome)
+        (answer, attempt.answer)
     }
 }
 

@@ -183,7 +183,7 @@ impl SourceConn {
             }
         }?;
         if let Some(groups) = groups
-            && self.resolver.find_group(&groups).await.is_none()
+            && self.resolver.find_group(&groups, &tallies).await.is_none()
         {
             return Ok(SplitRequest::Ungrouped);
         }

@@ -38,7 +38,7 @@ use crate::runtime::log::Log;
 use crate::runtime::metrics::Counters;
 use crate::runtime::pending_replies::PendingReplies;
 use crate::upstream::conn::{ConnPool, EndpointId};
-use crate::upstream::endpoint::{Endpoint, Endpoints, SendContext, WaitingPlace};
+use crate::upstream::endpoint::{Endpoint, Endpoints, SendContext, Traffic, WaitingPlace};
 use crate::upstream::known_sources::KnownSources;
 use crate::upstream::loss_list::LossList;
 use crate::upstream::redelivery::Redelivery;
@@ -533,6 +533,7 @@ impl QueueSenderState {
             decoded_bytes_max: self.decoded_bytes_max.get(),
             sources: &self.setup.sources,
             losses: &self.setup.losses,
+            traffic: Traffic::Writes,
         }
     }
 

@@ -17,17 +17,16 @@ use crate::base::text::plain;
 use crate::base::time::Millis;
 use crate::config::Config;
 use crate::credentials::io::renewer::CredentialRenewer;
-use crate::runtime::clock::{Clock, DeadlineSlot, Deadlines, unix_now};
+use crate::runtime::clock::{Clock, DeadlineSlot, Deadlines};
 use crate::runtime::driver::{self, DriverChoice, DriverKind};
 use crate::runtime::log::{Format, Level, Log};
 use crate::runtime::metrics::Counters;
 use crate::server::endpoint_registry::EndpointRegistry;
 use crate::upstream::delivery::{Delivery, RequestFormats};
-use crate::upstream::endpoint::{Endpoints, Recipient, SendContext};
-use crate::upstream::exchange;
+use crate::upstream::endpoint::{Endpoints, Recipient, SendContext, Traffic};
 use crate::verify::series::{Labels, Sample};
 use crate::verify::servers::{Point, Write};
-use crate::wire::http::answer::{WriteStatus, retry_after};
+use crate::wire::http::answer::WriteStatus;
 use crate::wire::http::form;
 use crate::wire::remote_write::protobuf::{put_bytes, put_double, put_int64};
 use crate::wire::remote_write::protocol::Protocol;
@@ -194,6 +193,7 @@ impl Writer {
             decoded_bytes_max: DECODED_BYTES_MAX,
             sources,
             losses,
+            traffic: Traffic::Writes,
         };
         let delivery = Delivery::of(
             &RequestFormats::of(request),
@@ -201,18 +201,9 @@ impl Writer {
         )
         .await;
         let status = delivery.status().unwrap_or(WriteStatus::Failed);
-        match delivery.result {
-            Ok(Some((mut conn, answer))) if status != WriteStatus::Taken => {
-                exchange::await_error_message(context, slot, &mut conn, &answer).await;
-                Some(Failure {
-                    status,
-                    words: exchange::error_message(&conn, &answer),
-                    retry_after: retry_after(conn.head_of(&answer), unix_now()),
-                })
-            }
-            Ok(_) => None,
-            Err(error) => Some(Failure { status, words: error.to_string(), retry_after: None }),
-        }
+        let retry_after = delivery.outcome.retry_after();
+        let failure = || Failure { status, words: delivery.message(), retry_after };
+        (!delivery.outcome.is_acknowledged()).then(failure)
     }
 }
 

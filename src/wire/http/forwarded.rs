@@ -34,6 +34,13 @@ pub fn client(
     client
 }
 
+/// Returns whether an HTTP proxy has left its mark on a request.
+pub fn is_proxied(headers: &[Header<'_>]) -> bool {
+    const MARKS: [&str; 5] =
+        ["x-forwarded-for", "x-forwarded-proto", "x-real-ip", "forwarded", "via"];
+    headers.iter().any(|header| MARKS.iter().any(|it| header.name.eq_ignore_ascii_case(it)))
+}
+
 /// Parses an address with or without a port. IPv6 may have brackets.
 fn address(entry: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(entry).ok()?;

@@ -522,6 +522,11 @@ fn query(target: &[u8]) -> &[u8] {
     memchr::memchr(b'?', target).map_or(b"", |at| &target[at + 1..])
 }
 
+/// Returns whether `target` has any `highlander_*` parameter.
+pub fn has_own_parameter(target: &[u8]) -> bool {
+    query(target).split(|byte| *byte == b'&').any(is_own_parameter)
+}
+
 /// Returns whether a `name=value` pair of a query is a `highlander_*` parameter.
 pub(super) fn is_own_parameter(pair: &[u8]) -> bool {
     pair.starts_with(OWN_PARAMETER_PREFIX)

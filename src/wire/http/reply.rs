@@ -28,12 +28,18 @@ pub enum Refusal {
     NotLent,
     /// An endpoint has relabelling rules, and the request can't be decoded.
     NotRelabelled,
+    /// An endpoint's relabelling rules make a series too large. A reload can mend that.
+    Overgrown,
     /// Too many passwords wait to be checked.
     PasswordChecksBusy,
     /// The name of a group, source or tenant is too long to be stored.
     NameTooLong,
     /// The request is not remote write, but every endpoint has a queue, which accepts nothing else.
     RemoteWriteOnly,
+    /// The request is a query, but the URL of each endpoint has the whole write path.
+    WritePathOnly,
+    /// The request is a query, and a trial has no storage.
+    NoStorage,
     /// Remote write with an unknown message or encoding, which can't be held, queued or sent to
     /// several endpoints.
     UnknownWrite,
@@ -125,9 +131,15 @@ impl Refusal {
             Refusal::NotRelabelled => {
                 (400, "the body can't be relabelled: it is malformed or above --max-decoded")
             }
+            Refusal::Overgrown => (503, "write_relabel_configs make a series far too large"),
             Refusal::PasswordChecksBusy => (503, "too many passwords are being checked"),
             Refusal::NameTooLong => (400, "group, source or tenant has too long a name"),
             Refusal::RemoteWriteOnly => (415, "only remote write in snappy or zstd can be queued"),
+            Refusal::WritePathOnly => (
+                404,
+                "queries can't be passed on, because the endpoint's URL ends with its write path: query the storage itself, or take that path off the URL",
+            ),
+            Refusal::NoStorage => (404, "this is a trial, which has no storage to query"),
             // The specification asks for this status. Some senders then try another encoding.
             Refusal::UnknownWrite => (415, "remote write must be version 1 or 2 in snappy or zstd"),
             Refusal::QueueFull => (503, "the queue of an endpoint is full"),
@@ -202,6 +214,8 @@ impl Refusal {
             | Refusal::NoLeader
             | Refusal::ShuttingDown => Persistence::Close,
             Refusal::RemoteWriteOnly
+            | Refusal::WritePathOnly
+            | Refusal::NoStorage
             | Refusal::BodyMalformed
             | Refusal::UnknownWrite
             | Refusal::QueueFull
@@ -225,6 +239,7 @@ impl Refusal {
             | Refusal::CopiesUnreadable
             | Refusal::NotLent
             | Refusal::NotRelabelled
+            | Refusal::Overgrown
             | Refusal::HoldFull => Persistence::KeepAlive,
         }
     }
@@ -340,6 +355,7 @@ fn reason_phrase(status: u16) -> &'static str {
         400 => "Bad Request",
         401 => "Unauthorized",
         403 => "Forbidden",
+        404 => "Not Found",
         413 => "Content Too Large",
         414 => "URI Too Long",
         415 => "Unsupported Media Type",

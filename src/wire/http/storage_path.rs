@@ -1,10 +1,29 @@
-//! Classifies a request's path as a storage will read it.
+//! What a request's path is for, as a storage will read it. One table has the routes of Prometheus,
+//! Mimir, Cortex, Thanos and VictoriaMetrics.
 //!
 //! Storages differ: some resolve `..` and some match a prefix before they do, and a gateway may decode
-//! a path once more. So a path counts as a write path only if no such reading leads elsewhere.
+//! a path once more. So a path gets an endpoint's credentials as a write path only if no such
+//! reading leads elsewhere.
 
 use percent_encoding::percent_decode;
 
+use self::Match::{End, Part, Tree, Word};
+use self::Purpose::{Administration, Health, Import, OtherWrite, Read, RemoteWrite};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The storage takes nothing but remote write here.
+    RemoteWrite,
+    /// Metrics in another protocol, such as OTLP or Influx.
+    Import,
+    /// Logs, traces, or an agent's inventory.
+    OtherWrite,
+    Read,
+    Administration,
+    Health,
+}
+
+/// Whether a request may have an endpoint's credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathKind {
     Write,
@@ -13,113 +32,129 @@ pub enum PathKind {
     Unknown,
 }
 
-/// Ends of the paths of remote write, Influx, OTLP and VictoriaMetrics' imports.
-const WRITE_ENDS: [&str; 17] = [
-    "/write",
-    "/api/v1/push",
-    "/api/v1/receive",
-    "/api/v1/remote_write",
-    "/api/prom/push",
-    "/v1/metrics",
-    "/v1/logs",
-    "/v1/traces",
-    "/api/v1/import",
-    "/import/prometheus",
-    "/import/csv",
-    "/import/native",
-    "/api/put",
-    "/datadog/api/v2/series",
-    "/datadog/api/beta/sketches",
-    "/datadog/intake",
-    "/infra/v2/metrics/events/bulk",
-];
-/// VictoriaMetrics takes labels behind this path, as a Pushgateway does.
-const PUSHGATEWAY: &str = "/api/v1/import/prometheus/metrics/";
+/// How an entry of the table is compared with a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Match {
+    /// The path ends so, behind any prefix. The longest entry wins.
+    End,
+    /// The path with a slash at its end contains this, whatever follows.
+    Tree,
+    /// A segment contains this. It may also be a tenant's name before a write path.
+    Part,
+    /// Like `Part`, for letters that harmless words contain too: `ring` is in `monitoring`.
+    Word,
+}
 
-/// Paths below which storages read or administer, whatever follows.
-const GUARDED_TREES: [&str; 21] = [
-    "/api/v1/admin/",
-    "/api/v1/alert",
-    "/api/v1/cardinality/",
-    "/api/v1/export/",
-    "/api/v1/label",
-    "/api/v1/metadata/",
-    "/api/v1/query",
-    "/api/v1/read/",
-    "/api/v1/series/",
-    "/api/v1/status/",
-    "/api/v1/targets/",
-    "/api/v1/upload/",
-    "/v1/rules/",
-    "/api/prom/rules/",
-    "/api/v2/buckets/",
-    "/debug/pprof/",
-    "/-/",
-    "/federate/",
-    "/snapshot/",
-    "/tags/",
-    "/vmui/",
+#[rustfmt::skip]
+const ROUTES: &[(Purpose, Match, &[&str])] = &[
+    (RemoteWrite, End, &[
+        "/api/v1/write", "/api/v1/push", "/api/v1/receive", "/api/v1/remote_write", "/api/prom/push",
+    ]),
+    (Import, End, &[
+        "/v1/metrics", "/api/v1/otlp", "/opentelemetry/api/v1/push",
+        "/influx/write", "/api/v2/write", "/api/put",
+        "/api/v1/import", "/import/prometheus", "/import/csv", "/import/native",
+        "/datadog/api/v1/series", "/datadog/api/v2/series", "/datadog/api/beta/sketches",
+        "/infra/v2/metrics/events/bulk", "/zabbixconnector/api/v1/history",
+        INFLUX_WRITE,
+    ]),
+    // VictoriaMetrics takes labels behind this path, as a Pushgateway does.
+    (Import, Tree, &["/api/v1/import/prometheus/metrics/"]),
+    (OtherWrite, End, &[
+        "/v1/logs", "/v1/traces", "/loki/api/v1/push", "/newrelic/inventory/deltas",
+        "/datadog/intake", "/datadog/api/v1/check_run", "/datadog/api/v1/metadata",
+    ]),
+    (Health, End, &[
+        "/health", "/healthy", "/healthz", "/healthcheck", "/health-check", "/health_check",
+        "/ready", "/readyz", "/readiness", "/live", "/livez", "/liveness", "/alive", "/ping",
+    ]),
+    (Read, End, &["/read", "/query", "/render"]),
+    (Read, Tree, &[
+        "/api/v1/cardinality/", "/api/v1/export/", "/api/v1/format_query/", "/api/v1/label",
+        "/api/v1/metadata/", "/api/v1/notifiers/", "/api/v1/parse_query/", "/api/v1/query",
+        "/api/v1/read/", "/api/v1/search/", "/api/v1/series/", "/api/v1/status/", "/api/v1/stores/",
+        "/api/v1/targets/", "/federate/", "/metrics/expand/", "/metrics/find/", "/vmui/",
+    ]),
+    (Read, Part, &["graphite", "query", "user_limits", "user_stats", "vmalert"]),
+    (Read, Word, &["read", "render", "select"]),
+    (Administration, Tree, &[
+        "/api/v1/admin/", "/api/v1/alert", "/api/v1/blocks/", "/api/v1/upload/",
+        "/api/v1/user-overrides/", "/v1/rules/", "/api/prom/rules/", "/api/v2/buckets/",
+        "/alertmanager/api/", "/debug/pprof/", "/-/", "/snapshot/", "/tags/",
+    ]),
+    (Administration, Part, &[
+        "admin", "alertmanager", "authorizations", "compactor", "config", "debug", "delete",
+        "distributor", "flags", "flush", "ha-tracker", "ingester", "internal", "memberlist",
+        "overrides", "purger", "ruler", "shutdown", "store-gateway",
+    ]),
+    (Administration, Word, &["ring"]),
 ];
-/// Segments of such paths that may also be a tenant's name before a write path.
-const GUARDED_SEGMENTS: [&str; 27] = [
-    "admin",
-    "alertmanager",
-    "authorizations",
-    "compactor",
-    "config",
-    "debug",
-    "delete",
-    "delete_series",
-    "distributor",
-    "flags",
-    "flush",
-    "graphite",
-    "ingester",
-    "internal",
-    "purger",
-    "query",
-    "read",
-    "render",
-    "ring",
-    "ruler",
-    "runtime_config",
-    "select",
-    "shutdown",
-    "store-gateway",
-    "user_limits",
-    "user_stats",
-    "vmalert",
-];
+
+/// InfluxDB's path, which other servers use for remote write.
+pub const INFLUX_WRITE: &str = "/write";
+
+/// Returns the entries of the table that are compared in this way.
+fn entries(way: Match) -> impl Iterator<Item = (Purpose, &'static str)> {
+    let rows = ROUTES.iter().filter(move |it| it.1 == way);
+    rows.flat_map(|(purpose, _, all)| all.iter().map(|it| (*purpose, *it)))
+}
+
+impl Purpose {
+    /// Returns the purpose of a known route, and the entry that names it.
+    pub fn of(path: &[u8]) -> Option<(Purpose, &'static str)> {
+        let path = path.strip_suffix(b"/").unwrap_or(path);
+        let ends = entries(End).filter(|it| path.ends_with(it.1.as_bytes()));
+        ends.max_by_key(|it| it.1.len()).or_else(|| {
+            let path = String::from_utf8_lossy(path) + "/";
+            entries(Tree).find(|it| path.contains(it.1))
+        })
+    }
+
+    /// Returns the ends of this purpose's paths.
+    pub fn ends(self) -> impl Iterator<Item = &'static str> {
+        entries(End).filter(move |it| it.0 == self).map(|it| it.1)
+    }
+
+    pub fn is_write(self) -> bool {
+        matches!(self, RemoteWrite | Import | OtherWrite)
+    }
+}
 
 impl PathKind {
     /// Classifies a sender's `path` behind the `prefix` of an endpoint's URL.
     pub fn of(prefix: &[u8], path: &[u8]) -> PathKind {
-        if path == b"/api/v1/write" {
+        if RemoteWrite.ends().any(|it| it.as_bytes() == path) {
             return PathKind::Write;
         }
         let Some(readings) = readings(path) else { return PathKind::Guarded };
         let prefix = String::from_utf8_lossy(prefix);
-        let [written, resolved] = readings.map(|it| format!("{prefix}{it}/").to_ascii_lowercase());
+        let [written, resolved] = readings.map(|it| format!("{prefix}{it}").to_ascii_lowercase());
+        let write = Purpose::of(resolved.as_bytes()).filter(|it| it.0.is_write()).map(|it| it.1);
+        // Datadog's `/api/v1/series` is a write, so a write path's own end is not searched.
+        let searched = [&written, &resolved].map(|path| {
+            format!("{}/", write.and_then(|end| path.strip_suffix(end)).unwrap_or(path))
+        });
         // The operator has chosen the prefix, so only a match that reaches beyond it counts.
-        let has = |part: &&str| {
-            [&written, &resolved]
-                .iter()
-                .any(|it| it.rfind(part).is_some_and(|at| at + part.len() > prefix.len() + 1))
+        let is_beyond_prefix = |path: &String, tree: &str| {
+            path.rfind(tree).is_some_and(|at| at + tree.len() > prefix.len() + 1)
         };
-        if GUARDED_TREES.iter().any(has) {
+        let mut trees = entries(Tree).filter(|it| !it.0.is_write());
+        if trees.any(|(_, tree)| searched.iter().any(|it| is_beyond_prefix(it, tree))) {
             return PathKind::Guarded;
         }
-        let is_write = WRITE_ENDS.iter().any(|end| resolved.trim_end_matches('/').ends_with(end))
-            || resolved.contains(PUSHGATEWAY);
-        let has_guarded_segment =
-            written[prefix.len()..].split('/').any(|it| GUARDED_SEGMENTS.contains(&it));
-        match (is_write, has_guarded_segment) {
-            (true, false) => PathKind::Write,
-            (true, true) if written == resolved => PathKind::Write,
-            (_, true) => PathKind::Guarded,
-            (false, false) => PathKind::Unknown,
+        match write {
+            Some(_) if written == resolved => PathKind::Write,
+            _ if has_guarded_word(&written[prefix.len()..]) => PathKind::Guarded,
+            Some(_) => PathKind::Write,
+            None => PathKind::Unknown,
         }
     }
+}
+
+fn has_guarded_word(path: &str) -> bool {
+    let mut words = path.split(|it: char| !it.is_ascii_alphabetic());
+    entries(Part).any(|it| path.contains(it.1))
+        || words.any(|word| entries(Word).any(|it| it.1 == word))
 }
 
 /// Returns a decoded path without empty segments: as it is written, and with `..` resolved. Returns `None` if it
@@ -195,11 +230,36 @@ mod tests {
     }
 
     #[test]
+    fn the_write_routes_of_the_storages_get_the_credentials() {
+        let all = "/api/v1/otlp /api/v1/otlp/v1/metrics /api/v1/push/influx/write /api/prom/push \
+            /opentelemetry/api/v1/push /influx/api/v2/write /prometheus/api/v1/import/native \
+            /datadog/api/v1/series /insert/1/datadog/api/v1/series/ /datadog/api/v1/metadata \
+            /datadog/api/v1/check_run /datadog/intake/ /zabbixconnector/api/v1/history \
+            /newrelic/infra/v2/metrics/events/bulk /newrelic/inventory/deltas";
+        assert_all(PathKind::Write, "", &Vec::from_iter(all.split_whitespace()));
+        assert_all(PathKind::Write, "/datadog", &["/api/v1/series"]);
+    }
+
+    #[test]
+    fn the_other_routes_of_the_storages_that_take_a_post_are_guarded() {
+        let all = "/multitenant_alertmanager/delete_tenant_config /multitenant_alertmanager/ring \
+            /ruler/delete_tenant_config /ruler_ring /parquet-converter/ring /purger/delete_tenant \
+            /ingester/prepare-shutdown /ingester/push /store-gateway/prepare-shutdown /flush \
+            /api/v1/user-overrides /api/v1/alerts /api/v1/rules/a /api/prom/rules/a /ha-tracker \
+            /prometheus/config/v1/rules/a /api/v1/upload/block/1/start /api/v1/blocks/mark \
+            /api/v1/format_query /api/v1/parse_query /api/v1/query_explain /all_user_stats \
+            /alertmanager/api/v2/silences /tags/delSeries /metrics/find /metric-relabel-debug \
+            /internal/force_merge /prettify-query /snapshot/delete_all /influx/query \
+            /api/v1/series/datadog/api/v1/series /datadog/api/v1/series/../../../../api/v1/series";
+        assert_all(PathKind::Guarded, "", &Vec::from_iter(all.split_whitespace()));
+    }
+
+    #[test]
     fn other_paths_are_unknown() {
         assert_all(
             PathKind::Unknown,
             "/internal",
-            &["/", "/receive", "/insert/0/prometheus", "/overwrite"],
+            &["/", "/receive", "/insert/0/prometheus", "/overwrite", "/monitoring/thread"],
         );
     }
 }

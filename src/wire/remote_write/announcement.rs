@@ -7,7 +7,8 @@
 
 use super::protocol::Protocol;
 use super::write_request::VICTORIA_METRICS_VERSION_HEADER;
-use crate::wire::http::head::{Framing, Head, header_room};
+use crate::wire::http::head::{Framing, Head, has_own_parameter, header_room, target_path};
+use crate::wire::http::storage_path::{INFLUX_WRITE, Purpose};
 
 /// Whether a request's head announces remote write, and in which version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +22,9 @@ pub enum BodyKind {
 /// Whether a request brings data, in whatever format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
-    /// A health check, a query or a remote read.
+    /// A client's own business with the storage: a query, a remote read or administration.
+    Query,
+    /// A health check, or a read that names a source by a `highlander_*` parameter.
     Read,
     /// Remote write, or metrics in another protocol. Their refusal is a loss.
     Metrics,
@@ -40,46 +43,9 @@ const ENCODINGS: [&[u8]; 2] = [b"snappy", b"zstd"];
 const WRITE_VERSION_HEADER: &[u8] = b"X-Prometheus-Remote-Write-Version";
 const READ_VERSION_HEADER: &[u8] = b"x-prometheus-remote-read-version";
 
-/// Ends of paths at which receivers expect other messages. Remote write may have any path, so these
-/// count only where no header names its version.
-const NON_WRITE_PATH_SUFFIXES: [&[u8]; 6] =
-    [b"/read", b"/v1/metrics", b"/v1/logs", b"/v1/traces", b"/loki/api/v1/push", b"/api/v1/import"];
-
-/// Ends of paths at which a POST only reads.
-const READ_PATHS: [&[u8]; 16] = [
-    b"/read",
-    b"/api/v1/query",
-    b"/api/v1/query_range",
-    b"/api/v1/series",
-    b"/api/v1/labels",
-    b"/api/v1/query_exemplars",
-    b"/api/v1/format_query",
-    b"/api/v1/parse_query",
-    b"/api/v1/export",
-    b"/health",
-    b"/healthy",
-    b"/healthz",
-    b"/ready",
-    b"/readyz",
-    b"/livez",
-    b"/ping",
-];
-
-/// Ends of paths at which storages take metrics as OTLP, VictoriaMetrics' imports, Influx or OpenTSDB.
-const IMPORT_PATHS: [&[u8]; 8] = [
-    b"/v1/metrics",
-    b"/api/v1/import",
-    b"/import/prometheus",
-    b"/import/csv",
-    b"/import/native",
-    b"/influx/write",
-    b"/api/v2/write",
-    b"/api/put",
-];
-
-/// Ends of paths at which receivers take nothing but remote write: Prometheus and VictoriaMetrics,
-/// Mimir and Cortex, Thanos.
-const WRITE_PATHS: [&[u8]; 3] = [b"/api/v1/write", b"/api/v1/push", b"/api/v1/receive"];
+/// Parts of the `User-Agent` of health checks, in lower case: Kubernetes', Envoy's and Google's.
+/// The others, as of Amazon and Consul, say "health".
+const PROBE_AGENTS: [&str; 4] = ["health", "kube-probe", "envoy/hc", "googlehc"];
 
 impl BodyKind {
     pub fn of(head: &Head<'_>) -> BodyKind {
@@ -93,17 +59,20 @@ impl BodyKind {
                 .any(|it| it == name || it.eq_ignore_ascii_case(name))
         };
         let has_version = has(WRITE_VERSION_HEADER) || has(VICTORIA_METRICS_VERSION_HEADER);
-        if !has_version
-            && (has(READ_VERSION_HEADER) || has_path(head.target, &NON_WRITE_PATH_SUFFIXES))
-        {
+        // Remote write may have any path, so the path counts only where no header names the version.
+        let route = || Purpose::of(target_path(head.target));
+        let is_for_others = |(purpose, end)| purpose != Purpose::RemoteWrite && end != INFLUX_WRITE;
+        if !has_version && (has(READ_VERSION_HEADER) || route().is_some_and(is_for_others)) {
             return BodyKind::Other;
         }
         let content_type = head.content_type.or_else(|| first(head, b"content-type"));
         let encoding = head.content_encoding.or_else(|| first(head, b"content-encoding"));
         let message = MessageType::of(content_type.unwrap_or_default());
         // A health probe may POST to a write path without a body.
-        let is_expected =
-            || head.framing != Framing::Length(0) && has_path(head.target, &WRITE_PATHS);
+        let is_expected = || {
+            head.framing != Framing::Length(0)
+                && route().is_some_and(|it| it.0 == Purpose::RemoteWrite)
+        };
         let is_write = has_version
             || message.has_proto_parameter
             || message.protocol.is_some() && is_expected();
@@ -122,16 +91,31 @@ impl BodyKind {
 impl Intent {
     pub fn of(head: &Head<'_>, kind: BodyKind) -> Intent {
         if kind != BodyKind::Other {
-            Intent::Metrics
-        } else if head.framing == Framing::Length(0)
-            || ["GET", "HEAD", "OPTIONS"].contains(&head.method)
-            || has_path(head.target, &READ_PATHS)
-        {
-            Intent::Read
-        } else if has_path(head.target, &IMPORT_PATHS) {
-            Intent::Metrics
-        } else {
-            Intent::Unknown
+            return Intent::Metrics;
+        }
+        let path = target_path(head.target);
+        let has_data = head.framing != Framing::Length(0)
+            && !["GET", "HEAD", "OPTIONS"].contains(&head.method)
+            && first(head, READ_VERSION_HEADER).is_none();
+        let is_query = match Purpose::of(path).map(|it| it.0) {
+            Some(Purpose::Import) if has_data => return Intent::Metrics,
+            Some(Purpose::RemoteWrite | Purpose::OtherWrite) | None if has_data => {
+                return Intent::Unknown;
+            }
+            Some(Purpose::Read | Purpose::Administration) => true,
+            None => path != b"/",
+            // A balancer may probe a write path without a body.
+            Some(
+                Purpose::Health | Purpose::RemoteWrite | Purpose::Import | Purpose::OtherWrite,
+            ) => false,
+        };
+        let agent = String::from_utf8_lossy(first(head, b"user-agent").unwrap_or_default());
+        let is_probe = PROBE_AGENTS.iter().any(|it| agent.to_ascii_lowercase().contains(it));
+        // A node of an earlier release relays reads, and has removed their parameters.
+        let is_of_source = has_own_parameter(head.target) || head.relay_token.is_some();
+        match is_query && !is_probe && !is_of_source {
+            true => Intent::Query,
+            false => Intent::Read,
         }
     }
 
@@ -144,7 +128,8 @@ impl Intent {
         let bytes = bytes.to_ascii_lowercase();
         let has = |part: &[u8]| memchr::memmem::find(&bytes, &part.to_ascii_lowercase()).is_some();
         let headers = [WRITE_VERSION_HEADER, VICTORIA_METRICS_VERSION_HEADER];
-        let mut signs = headers.into_iter().chain(WRITE_PATHS).chain(IMPORT_PATHS);
+        let paths = Purpose::RemoteWrite.ends().chain(Purpose::Import.ends());
+        let mut signs = headers.into_iter().chain(paths.map(str::as_bytes));
         if has(b"POST ") && signs.any(has) { Intent::Metrics } else { Intent::Unknown }
     }
 }
@@ -154,12 +139,6 @@ fn first<'b>(head: &Head<'b>, name: &[u8]) -> Option<&'b [u8]> {
     let mut headers = head.headers.iter();
     let header = headers.find(|header| header.name.as_bytes().eq_ignore_ascii_case(name));
     header.map(|header| header.value)
-}
-
-/// Returns whether the path of `target` ends with one of `ends`.
-fn has_path(target: &[u8], ends: &[&[u8]]) -> bool {
-    let path = target.split(|byte| *byte == b'?').next().unwrap_or_default();
-    ends.iter().any(|end| path.ends_with(end))
 }
 
 /// Meaning of a `Content-Type`.
@@ -320,6 +299,33 @@ mod tests {
         assert_eq!(announced("/any", &read), BodyKind::Other);
         for path in ["/", "/api/v1/write?a=/read", "/api/v1/push", "/api/v1/receive", "/thread"] {
             assert_eq!(announced(path, &both), V1, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_read_is_a_query_unless_it_is_a_health_check_or_names_a_source() {
+        for (start, line, body_bytes, expected) in [
+            ("GET /prometheus/api/v1/query?query=up", "", 0, Intent::Query),
+            ("POST /api/v1/query_range", "", 9, Intent::Query),
+            ("POST /api/v1/label/job/values", "", 9, Intent::Query),
+            ("POST /any", "X-Prometheus-Remote-Read-Version: 0.1.0\r\n", 9, Intent::Query),
+            ("POST /prometheus/config/v1/rules/team", "", 9, Intent::Query),
+            ("DELETE /api/v1/alerts", "", 0, Intent::Query),
+            ("GET /graph", "", 0, Intent::Query),
+            ("GET /api/v1/query?a=b&highlander_group=g", "", 0, Intent::Read),
+            ("GET /-/healthy", "", 0, Intent::Read),
+            ("OPTIONS /", "", 0, Intent::Read),
+            ("POST /api/v1/write", "", 0, Intent::Read),
+            ("GET /status", "User-Agent: ELB-HealthChecker/2.0\r\n", 0, Intent::Read),
+            ("POST /datadog/api/v1/series", "", 9, Intent::Metrics),
+            ("POST /config-service/ingest", "", 9, Intent::Unknown),
+        ] {
+            let text = format!(
+                "{start} HTTP/1.1\r\nHost: a\r\n{line}Content-Length: {body_bytes}\r\n\r\n"
+            );
+            let mut room = header_room();
+            let head = Head::parse_whole(text.as_bytes(), &mut room).expect("well-formed");
+            assert_eq!(Intent::of(&head, BodyKind::of(&head)), expected, "{start}");
         }
     }
 

@@ -15,6 +15,8 @@ use twox_hash::{XxHash3_64, XxHash3_128};
 const SERIES_STRIDE: usize = 32;
 /// Limit on the values of one request. Beyond it, only those with `up` are listed, up to twice as many.
 const VALUES_MAX: usize = 32;
+/// Limit on the `up` series that are listed for one value. Later requests show the other targets.
+const UPS_MAX: usize = 1024;
 
 /// Names of the external labels whose values name a sender's group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,10 +29,16 @@ pub struct GroupTally {
     pub value: Box<[u8]>,
     /// The number of runs of one metric.
     pub metrics: u64,
-    /// The number of `up` series.
-    pub ups: u64,
-    /// A hash of the first series' `job` and `instance`.
+    /// The target of each `up` series: a hash of its `job`, its `instance` and the value.
+    pub ups: Vec<u64>,
+    /// The target of the first series.
     pub target: u64,
+}
+
+impl GroupTally {
+    pub fn targets(&self) -> impl Iterator<Item = u64> {
+        [self.target].into_iter().chain(self.ups.iter().copied())
+    }
 }
 
 impl GroupLabelNames {
@@ -68,12 +76,16 @@ impl GroupLabelNames {
                 }
                 Ok(())
             })?;
+            let target = || {
+                let parts = [job, instance].into_iter().chain(values.iter().copied());
+                parts.fold(0, XxHash3_64::oneshot_with_seed)
+            };
             let (is_up, is_next_metric) =
                 (metric == b"up", last_metric.replace(metric) != Some(metric));
             let place =
                 tallies.iter().position(|(known, _)| *known == values).unwrap_or(tallies.len());
             if place == tallies.len() && place < VALUES_MAX << usize::from(is_up) {
-                let target = XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(job), instance);
+                let target = target();
                 tallies.push((
                     values.clone(),
                     GroupTally { value: group_name(&values), target, ..GroupTally::default() },
@@ -81,7 +93,7 @@ impl GroupLabelNames {
             }
             if let Some((_, tally)) = tallies.get_mut(place) {
                 tally.metrics += u64::from(is_next_metric);
-                tally.ups += u64::from(is_up);
+                tally.ups.extend((is_up && tally.ups.len() < UPS_MAX).then(target));
             }
         }
         Ok(tallies.into_iter().map(|it| it.1).collect())

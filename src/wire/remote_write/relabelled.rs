@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::ops::Range;
 
 use super::error::BodyError;
 use super::labels::{
@@ -30,8 +31,10 @@ pub type ChangedLabel<'m> = (Cow<'m, [u8]>, Cow<'m, [u8]>);
 pub struct Relabelled {
     /// Empty if nothing is left.
     pub message: Vec<u8>,
-    /// The samples and histograms of the dropped series.
-    pub dropped_samples: u64,
+    /// The number of samples and histograms before the rules.
+    pub samples: usize,
+    /// The indices of those that are dropped.
+    pub dropped: Vec<Range<usize>>,
 }
 
 /// Calls `apply` with the labels of each series. It changes them, and returns whether the series stays.
@@ -39,7 +42,7 @@ pub fn relabelled<'m>(
     protocol: Protocol,
     message: &'m [u8],
     decoded_bytes_max: usize,
-    mut apply: impl FnMut(&mut Vec<ChangedLabel<'m>>) -> bool,
+    mut apply: impl FnMut(&mut Vec<ChangedLabel<'m>>) -> Result<bool, BodyError>,
 ) -> Result<Relabelled, BodyError> {
     let mut table = SymbolTable {
         old: (message, &Symbols::of(protocol, message)?),
@@ -47,8 +50,8 @@ pub fn relabelled<'m>(
         fields: Vec::new(),
         bytes_left: decoded_bytes_max.saturating_mul(EXPANSION_MAX),
     };
-    let (mut out, mut entry, mut labels, mut dropped_samples) =
-        (Vec::new(), Vec::new(), Vec::new(), 0);
+    let (mut out, mut entry, mut labels) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut samples, mut dropped) = (0, Vec::<Range<usize>>::new());
     let mut fields = Fields::of(message);
     while let Some((number, value, whole)) = fields.next_with_bytes().transpose()? {
         if number != protocol.series_field() {
@@ -57,8 +60,13 @@ pub fn relabelled<'m>(
         }
         let series = value.bytes()?;
         table.read_labels(protocol, series, &mut labels)?;
-        if !apply(&mut labels) {
-            dropped_samples += count_points(protocol, series)?.0 as u64;
+        let places = samples..samples + count_points(protocol, series)?.0;
+        samples = places.end;
+        if !apply(&mut labels)? {
+            match dropped.last_mut() {
+                Some(last) if last.end == places.start => last.end = places.end,
+                _ => dropped.push(places),
+            }
             continue;
         }
         entry.clear();
@@ -76,7 +84,7 @@ pub fn relabelled<'m>(
         }
     }
     out.splice(..0, table.fields);
-    Ok(Relabelled { message: out, dropped_samples })
+    Ok(Relabelled { message: out, samples, dropped })
 }
 
 /// The symbols of the old message and of the new one. Version 1 has none.
@@ -204,13 +212,16 @@ mod tests {
         );
         let result = relabelled(Protocol::V2, &old, 1000, |labels| {
             labels.truncate(1);
-            *labels[0].1 == *b"kept"
+            Ok(*labels[0].1 == *b"kept")
         });
         let message =
             version_2(&["", "n", "kept", "t", "7", "help"], &[series(&[1, 2], [3, 4], 5)]);
-        assert_eq!(result, Ok(Relabelled { message, dropped_samples: 1 }));
         assert_eq!(
-            relabelled(Protocol::V2, &old, 1000, |_| false).map(|it| it.message),
+            result,
+            Ok(Relabelled { message, samples: 2, dropped: Vec::from_iter(Some(0..1)) })
+        );
+        assert_eq!(
+            relabelled(Protocol::V2, &old, 1000, |_| Ok(false)).map(|it| it.message),
             Ok(Vec::new())
         );
     }
@@ -228,7 +239,7 @@ mod tests {
         let [old, new] = [b"a", b"b"].map(|it| message(&[(1, &series(it)), (3, &[0x08, 1])]));
         let result = relabelled(Protocol::V1, &old, 1000, |labels| {
             labels[0].1 = b"b".into();
-            true
+            Ok(true)
         });
         assert_eq!(result.map(|it| it.message), Ok(new));
     }
@@ -236,6 +247,9 @@ mod tests {
     #[test]
     fn references_to_a_long_symbol_are_bounded() {
         let old = version_2(&["", &"x".repeat(500)], &vec![message(&[(1, &[1, 1])]); 40]);
-        assert_eq!(relabelled(Protocol::V2, &old, 1000, |_| false), Err(BodyError::LabelsTooLong));
+        assert_eq!(
+            relabelled(Protocol::V2, &old, 1000, |_| Ok(false)),
+            Err(BodyError::LabelsTooLong)
+        );
     }
 }

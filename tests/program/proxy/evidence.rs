@@ -268,6 +268,19 @@ fn a_rate_limit_is_a_503_only_for_fresh_samples() {
 }
 
 #[test]
+fn a_long_retry_after_is_cut_to_the_minute_or_to_15_seconds_beside_another_endpoint() {
+    for (endpoints, pauses) in [(1, 20..=60), (2, 1..=15)] {
+        let limited = Storage::start(|_| Verdict::refuse_with(429, "Retry-After: 96\r\n", "slow"));
+        let well = Storage::start(|_| Verdict::take());
+        let stanzas = [&limited, &well].map(|it| crate::proxy::fan::stanza(&it.endpoint, "", &[]));
+        let rig = crate::proxy::relabel::rig_of(&stanzas[..endpoints]);
+        let answer = Server::new(&rig, "a", 1, now_ms()).push(0);
+        let is_asked = pauses.into_iter().any(|it| answer.head.contains(&format!("After: {it}\r")));
+        assert!(answer.status == 503 && is_asked, "{answer:?}");
+    }
+}
+
+#[test]
 fn a_source_with_a_higher_weight_is_promoted_only_after_the_failback_delay() {
     let (storage, start) = (Storage::start(|_| Verdict::take()), long_ago_ms());
     let rig = rig_with(&storage, |cli| {

@@ -13,21 +13,19 @@ fn as_for_mimir(cli: &mut Cli) {
     (cli.group_labels, cli.replica_labels) = (vec!["cluster".into()], vec!["__replica__".into()]);
 }
 
-/// A request that only its labels identify. Each series has a name, and its value of `cluster`.
-fn labelled(replica: &str, all: &[(&str, &str)], at: i64) -> Vec<u8> {
-    let one = |(name, cluster): &(&str, &str)| {
-        series(
-            &[
-                ("__name__", name),
-                ("__replica__", replica),
-                ("cluster", cluster),
-                ("instance", "i"),
-                ("job", "j"),
-            ],
-            at,
-        )
+/// A request that only its labels identify. Each series has a name, and its value of `cluster`. A
+/// repeated one is of the next target.
+pub fn labelled(replica: &str, all: &[(&str, &str)], at: i64) -> Vec<u8> {
+    labelled_with("", replica, all, at)
+}
+
+fn labelled_with(lines: &str, replica: &str, all: &[(&str, &str)], at: i64) -> Vec<u8> {
+    let one = |(place, own @ (name, cluster)): (usize, &(&str, &str))| {
+        let instance = format!("i{}", all[..place].iter().filter(|it| *it == own).count());
+        let labels = [("__replica__", replica), ("cluster", cluster), ("instance", &instance)];
+        series(&[&[("__name__", *name)], &labels[..], &[("job", "j")]].concat(), at)
     };
-    request("", 0, "", &Vec::from_iter(all.iter().flat_map(one)))
+    request("", 0, lines, &Vec::from_iter(all.iter().enumerate().flat_map(one)))
 }
 
 fn groups(proxy: &Proxy) -> Vec<String> {
@@ -86,7 +84,9 @@ fn an_exporters_label_and_metadata_leave_no_group_behind_and_the_label_stays() {
         assert_eq!(ask(&rig.proxy, &labelled("0", all, now_ms())).status, 204)
     };
     push(&[("early", "search")]);
-    until("the first guess is forgotten", || {
+    push(&[("up", "disks")]);
+    push(&[("up", "east"), ("up", "east"), ("up", "disks")]);
+    until("the first guesses are forgotten", || {
         std::thread::sleep(std::time::Duration::from_millis(100));
         [("up", "east"), ("shards", "search")].iter().for_each(|it| push(&[*it]));
         groups(&rig.proxy) == ["east"]
@@ -97,6 +97,72 @@ fn an_exporters_label_and_metadata_leave_no_group_behind_and_the_label_stays() {
     let status = rig.status();
     assert!(!format!("{}{}", status["wrong"], status["losses"]).contains("search"), "{status}");
     assert_eq!(groups(&rig.proxy), ["east"]);
+}
+
+#[test]
+fn a_label_on_some_targets_makes_no_group_although_their_up_has_it() {
+    let (storage, start) = (Storage::start(|_| Verdict::take()), long_ago_ms());
+    let rig = rig_with(&storage, |cli| {
+        as_for_mimir(cli);
+        never_lost(cli);
+    });
+    let mut clients = [(); 2].map(|()| rig.proxy.connect());
+    for round in 0..4 {
+        for (replica, client) in (0..).zip(&mut clients) {
+            let mut requests =
+                [[("up", "east"), ("up", "east")], [("work", "disks"), ("up", "disks")]];
+            requests.rotate_left(replica as usize);
+            for all in requests {
+                let push =
+                    labelled(&replica.to_string(), &all, start + round * 10_000 + replica * 300);
+                assert_eq!(client.ask(&push).status, 204);
+            }
+        }
+    }
+    until("all rounds are stored", || storage.times("work").len() >= 4);
+    assert_eq!(storage.times("work"), Vec::from_iter((0..4).map(|it| start + it * 10_000)));
+    assert_eq!(groups(&rig.proxy), ["east"]);
+}
+
+#[test]
+fn a_request_that_a_pooling_balancer_leaves_without_a_group_is_stored_and_reported() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, as_for_mimir);
+    let mut balancer = rig.proxy.connect();
+    let mut push = |all: &[(&str, &str)]| {
+        let push = labelled_with("X-Forwarded-For: 10.0.0.1\r\n", "0", all, now_ms());
+        assert_eq!(balancer.ask(&push).status, 204);
+    };
+    ["east", "west"].into_iter().for_each(|it| push(&[("up", it), ("rows", "db")]));
+    push(&[("alone", "db")]);
+    rig.await_wrong(&["127.0.0.1", "'db'", "--trusted-proxies"]);
+    assert_eq!(
+        (storage.times("alone").len(), groups(&rig.proxy).join(",")),
+        (1, ",east,west".into())
+    );
+}
+
+#[test]
+fn a_scrape_in_a_group_of_a_targets_value_is_sent_at_once_and_its_rejection_is_no_loss() {
+    let storage = Storage::start(|got| match got.has("late") {
+        true => Verdict::refuse(400, "out of order sample"),
+        false => Verdict::take(),
+    });
+    let (rig, at) = (rig_with(&storage, as_for_mimir), long_ago_ms());
+    let mut clients = [("0", "east", "work"), ("1", "west", "late")].map(|(replica, own, name)| {
+        let mut client = rig.proxy.connect();
+        let first = labelled(replica, &[(name, "disks"), ("up", "disks")], at);
+        assert_eq!(client.ask(&first).status, 204);
+        (client, replica, own)
+    });
+    for (client, replica, own) in &mut clients {
+        assert_eq!(client.ask(&labelled(replica, &[("up", *own); 3], at)).status, 204);
+    }
+    until("the group is gone", || groups(&rig.proxy) == ["east", "west"]);
+    let losses = &rig.proxy.running.admin_state.ledgers.context.losses;
+    let noted = losses.assumptions.recent(highlander::base::time::UnixMillis(now_ms()));
+    assert_eq!(Vec::from_iter(noted.iter().map(|it| &*it.group.1)), ["disks"]);
+    assert_eq!(losses.all().len(), 0);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `--hold-dir`, seen from outside: one process holds, and the next one sends.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
@@ -35,7 +36,11 @@ pub fn of_standby(start: i64, scrape: i64) -> Vec<u8> {
 
 /// The standby gets further than the promoted source. Returns the connections: while they are open, no source is lost.
 pub fn push_with_standby_ahead(node: &Proxy, start: i64) -> [Client; 2] {
-    let (mut a, mut b) = (node.connect(), node.connect());
+    push_to_with_standby_ahead(node.address, start)
+}
+
+pub fn push_to_with_standby_ahead(node: SocketAddr, start: i64) -> [Client; 2] {
+    let (mut a, mut b) = (Client::connect(node), Client::connect(node));
     until("the node leads", || a.ask(&of_promoted(start, 0)).status == 204);
     for scrape in 1..OF_STANDBY {
         assert_eq!(b.ask(&of_standby(start, scrape)).status, 204);

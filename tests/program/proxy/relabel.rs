@@ -64,16 +64,63 @@ fn a_request_of_which_nothing_is_left_is_acknowledged_whole_and_not_sent() {
 }
 
 #[test]
-fn dropped_series_neither_end_an_outage_nor_count_as_lost() {
+fn dropped_series_are_acknowledged_in_an_outage_and_never_count_as_lost() {
     let (storage, status) = switched_storage("no");
     let rig = rig_of(&[stanza(&storage.endpoint, "", &[RULES])]);
     let (mut client, at) = (rig.proxy.connect(), now_ms());
     let mut push = |names: &[&str]| client.ask(&request("a", 1, "", &scrape(names, at))).status;
     status.store(503, Ordering::Relaxed);
-    assert_eq!([push(&["work", "x"]), push(&["other"])], [503, 503]);
+    assert_eq!(([push(&["work", "x"]), push(&["other"])], storage.requests()), ([503, 204], 1));
     status.store(400, Ordering::Relaxed);
     assert_eq!([push(&["other"]), push(&["work", "x"])], [204, 400]);
     assert_eq!(rig.status()["losses"][0]["samples"], 1);
+}
+
+#[test]
+fn a_fill_outlasts_a_rate_limit_although_filtered_requests_succeed_meanwhile() {
+    let ((storage, status), start) = (switched_storage("rate limit"), long_ago_ms());
+    let rig = rig_of(&[stanza(&storage.endpoint, "", &[RULES])]);
+    let mut pair = Server::pair(&rig, start);
+    play(&mut pair, 0..5);
+    play(&mut pair[1..], 5..7);
+    status.store(429, Ordering::Relaxed);
+    play(&mut pair[..1], 6..7);
+    // The ledger gives up a fill after 7 s in which other requests are stored.
+    for noise in 0..45 {
+        let filtered = request("a", 5, "", &scrape(&[format!("noise{noise}")], start + 60_000));
+        assert_eq!(rig.proxy.connect().ask(&filtered).status, 204);
+        std::thread::sleep(std::time::Duration::from_millis(200));
+    }
+    status.store(0, Ordering::Relaxed);
+    until("the limit has passed", || storage.times("work_paid").contains(&(start + 60_000)));
+    assert_eq!((storage.times("work_paid").len(), losses(&rig).len()), (7, 0));
+}
+
+#[test]
+fn a_start_ignores_a_rule_that_keeps_one_replica_by_its_label_and_a_reload_refuses_it() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rule = "write_relabel_configs: [{source_labels: [replica], regex: a, action: keep}]";
+    let file = format!(
+        "replica_labels: [replica]\nremote_write:\n{}",
+        stanza(&storage.endpoint, "", &[rule])
+    );
+    let rig = reload::Rig::start("epoll", &file, never_lost);
+    let work = series(&[("__name__", "up"), ("replica", "a")], 1);
+    assert_eq!(rig.proxy.connect().ask(&request("", 0, "", &work)).status, 204);
+    assert_eq!(storage.times("up"), [1]);
+    assert!(rig.proxy.running.admin_state.odd_settings.load()[0].contains("is ignored"));
+    assert!(rig.reload(&file).is_err_and(|it| it[0].contains("would drop every series")));
+}
+
+#[test]
+fn rules_that_overgrow_a_series_are_named_and_its_sender_keeps_the_request() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rule = "{source_labels: [__name__], target_label: __name__, replacement: '$1$1'},";
+    let rules = format!("write_relabel_configs: [{}]", rule.repeat(40));
+    let rig = rig_of(&[stanza(&storage.endpoint, "", &[&rules])]);
+    let answer = rig.proxy.connect().ask(&request("a", 1, "", &scrape(&["work"], now_ms())));
+    assert_eq!((answer.status, storage.requests()), (503, 0));
+    rig.await_wrong(&["write_relabel_configs[14]", "too large"]);
 }
 
 #[test]

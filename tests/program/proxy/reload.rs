@@ -59,7 +59,7 @@ impl Rig {
         let config = Config::from_cli(&cli).expect("the test's file is good");
         let read = move |before: &Config| before.read_again(&cli);
         let running =
-            server::start_with(config, Box::new(read), &Arc::default()).expect("a free port");
+            server::start_with(config, Box::new(read), &Arc::default(), None).expect("a free port");
         Rig { folder, proxy: Proxy::of(running) }
     }
 

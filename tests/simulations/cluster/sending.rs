@@ -19,6 +19,7 @@ use crate::cluster::journal::Waiter;
 use crate::cluster::mutation::Mutation;
 use crate::cluster::network::UNANSWERED;
 use crate::cluster::node::{Node, Out};
+use crate::outcome::{attempt_of, outcome_of};
 
 pub struct Job {
     /// The request whose source waits for the answer.
@@ -118,8 +119,9 @@ impl Node {
     /// Handles the endpoint's answer, or its absence.
     pub fn on_returned(&mut self, number: u64, answer: Answer) {
         let Some(job) = self.requests.jobs.remove(&number) else { return };
-        let retry_deadline = job.outgoing.as_ref().and_then(|it| it.retry_deadline);
-        let answer = answer.for_sender(retry_deadline, self.unix_now());
+        let scraped_at = job.outgoing.as_ref().and_then(|it| it.scraped_at);
+        let attempt = attempt_of(outcome_of(answer), scraped_at, self.unix_now());
+        let answer = attempt.answer;
         let status = match answer {
             Answer::Stored => 204,
             Answer::Rejected => 400,
@@ -131,7 +133,7 @@ impl Node {
         }
         let shared = self.ledgers.of(&job.seat);
         if let Some(outgoing) = job.outgoing {
-            shared.ledger.lock_blocking().on_answer(outgoing, answer, self.moment());
+            shared.ledger.lock_blocking().on_attempt(outgoing, &attempt, self.moment());
         }
         let Some(id) = job.received else { return self.send_due(&shared) };
         self.on_status(id, status);

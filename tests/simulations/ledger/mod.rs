@@ -90,6 +90,11 @@ fn the_promoted_source_flows_past_refused_samples_slow_standbys_and_odd_targets(
 }
 
 #[test]
+fn the_promoted_source_flows_through_an_endpoint_with_a_filter() {
+    assert_world("filter", SEEDS, Plan::with_filter, NO_CHECK);
+}
+
+#[test]
 fn an_old_backlog_fills_what_the_storage_takes_late_and_is_not_stored_again() {
     assert_world("long cut", FEW_SEEDS, Plan::with_long_cut, NO_CHECK);
 }
@@ -150,6 +155,10 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
         Plan::with_hindrances(9_076_002),
         // No source is live, and the storage refuses a standby's marker for ever.
         Plan::with_hindrances(9_105_771),
+        // The source is refused under a lasting limit, during a long Retry-After.
+        Plan::with_hindrances(17),
+        // A sender that retries a 429 backs off for long after a 503.
+        Plan::with_changing_series(1_585),
         // A slow sender's request hangs at a mute storage.
         Plan::with_hindrances(9_037_531),
     ];
@@ -267,6 +276,7 @@ fn every_mutation_is_caught() {
         (Plan::plain, NO_CHECK, Mutation::OF_PLAIN_WORLD),
         (Plan::of, check_reports, Mutation::ALL),
         (Plan::with_hindrances, NO_CHECK, Mutation::HINDRANCES),
+        (Plan::with_filter, NO_CHECK, &[Mutation::TakeUnsentAsProof]),
         (Plan::with_long_cut, NO_CHECK, &[Mutation::ForgetEndedSeries, Mutation::DropLateSamples]),
         (Plan::with_well_promoted, check_twin, &[Mutation::FillBySeries]),
         (
@@ -348,6 +358,7 @@ fn the_shortcuts_change_nothing() {
             2 => Plan::with_well_promoted(seed),
             3 => Plan::with_changing_series(seed),
             4 | 5 => Plan::with_hindrances(seed),
+            6 => Plan::with_filter(seed),
             _ => Plan::of(seed),
         };
         let [plain, quick] = [false, true].map(|uses_fast_path| {

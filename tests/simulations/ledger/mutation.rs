@@ -19,6 +19,8 @@ pub enum Mutation {
     TakeDeniedAsStored,
     /// After a timeout another source's sample may go.
     ForgetDoubts,
+    /// A request that the filter has dropped whole counts as a success of the storage.
+    TakeUnsentAsProof,
     /// A 400 is tried again.
     RetryRejected,
     TakeMarkersAsValues,

@@ -6,6 +6,7 @@ use highlander::base::out_of_order::OutOfOrder;
 
 use crate::dice::Dice;
 use crate::judge::Interval;
+use crate::ledger::replica::SERIES_OF_TARGET;
 
 /// Faults begin before this time.
 const CALM: u64 = 400_000;
@@ -181,6 +182,8 @@ pub struct Plan {
     pub gap_wait: u64,
     /// The endpoint's `retry_rate_limits`.
     pub retries_rate_limits: bool,
+    /// The series that the endpoint's `write_relabel_configs` drop.
+    pub filtered: Vec<usize>,
     /// The longest Retry-After of a 429. The senders do not heed it.
     pub retry_after: u64,
     pub out_of_order: OutOfOrder,
@@ -232,6 +235,7 @@ impl Plan {
             slow_percent: 0,
             hold_window: dice.one_of(&[60_000, 120_000]),
             gap_wait: 600_000,
+            filtered: Vec::new(),
             retries_rate_limits: !seed.is_multiple_of(5),
             retry_after: 2_000,
             out_of_order: dice.one_of(&[
@@ -368,6 +372,17 @@ impl Plan {
         plan.faults.push((SETTLED..end, Fault::Cut(replica)));
         let ended = Target { life: 0..SETTLED + 120_000, ..plan.targets[0].clone() };
         plan.targets.push(ended);
+        plan
+    }
+
+    /// The endpoint drops some series or most, so that whole requests are not sent.
+    pub fn with_filter(seed: u64) -> Plan {
+        let mut plan =
+            if seed.is_multiple_of(3) { Plan::of(seed) } else { Plan::with_hindrances(seed) };
+        let (count, percent) =
+            (plan.targets.len() * SERIES_OF_TARGET, plan.dice.one_of(&[30, 60, 90]));
+        let kept = plan.dice.between(0, count as u64 - 1) as usize;
+        plan.filtered = (0..count).filter(|it| *it != kept && plan.dice.chance(percent)).collect();
         plan
     }
 

@@ -208,7 +208,7 @@ impl Record {
         plan: &Plan,
         now: u64,
     ) {
-        let Reply { answer, fault } = reply;
+        let Reply { answer, fault, .. } = reply;
         for (count, refusal) in self.refused.iter_mut().zip([Answer::Rejected, Answer::Denied]) {
             *count += if answer == refusal { points.len() as u64 } else { 0 };
         }

@@ -14,10 +14,18 @@ const TIMEOUT: u64 = 10_000;
 pub struct Reply {
     pub answer: Answer,
     pub fault: Option<Fault>,
+    /// The filter has left something of the request.
+    pub is_sent: bool,
 }
 
 impl Reply {
+    pub const NOTHING_SENT: Reply = Reply { answer: Answer::Stored, fault: None, is_sent: false };
+
     pub fn to(replica: usize, points: &[Point], plan: &Plan, now: u64, dice: &mut Dice) -> Reply {
+        let points = Vec::from_iter(points.iter().filter(|it| !plan.filtered.contains(&it.series)));
+        if points.is_empty() {
+            return Reply::NOTHING_SENT;
+        }
         let retry_after = dice.chance(30).then_some(Millis(plan.retry_after));
         let fault = plan.faults_at(now).find(|fault| match *fault {
             Fault::Denied(denied) => denied == replica,
@@ -37,7 +45,7 @@ impl Reply {
             Some(Fault::Rejecting) => Answer::Rejected,
             Some(_) => Answer::Failed { retry_after: None },
         };
-        Reply { answer, fault }
+        Reply { answer, fault, is_sent: true }
     }
 
     /// Returns whether the storage has a sample of the request now.

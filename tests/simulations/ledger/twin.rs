@@ -22,7 +22,7 @@ pub fn write_directly(
         let (points, [there, back]) =
             (replica.direct.points(tried), Reply::delays(tried.luck, dice));
         let reply = Reply::to(tried.replica, points, plan, now + there, dice);
-        for point in points {
+        for point in points.iter().filter(|it| !plan.filtered.contains(&it.series)) {
             if reply.stores(point, plan) {
                 record.on_twin_stored(tried.replica, point, now + there);
             } else if !replica.direct.retries(reply.status()) {

@@ -21,7 +21,9 @@ const RETRY_PAUSE_MAX: u64 = 5_000;
 /// it or has it in its twin, unless a better replica's good scrape lacks the series, or its target is replaced.
 pub fn tally(plan: &Plan, record: &Record, time: Range<i64>) -> Tally {
     let mut tally = Tally::ONE_RUN;
-    for (number, series) in record.series.iter().enumerate() {
+    for (number, series) in
+        record.series.iter().enumerate().filter(|it| !plan.filtered.contains(&it.0))
+    {
         let witness = Witness::of(plan, record, number);
         let own = series.taken.iter().filter(|(_, way)| way.is_acknowledged).map(|it| it.0);
         let mut had = Vec::from_iter(own.chain(series.twins.keys()).copied());

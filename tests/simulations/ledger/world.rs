@@ -13,6 +13,7 @@ use highlander::ledger::io::memory::{HoldMemory, MemoryUse};
 use highlander::ledger::state::held::RequestId;
 use highlander::ledger::state::pacing::PACED_MAX;
 use highlander::ledger::state::sources::RankedSource;
+use highlander::upstream::outcome::Outcome;
 use highlander::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use highlander::wire::remote_write::series::SeriesId;
 
@@ -25,6 +26,7 @@ use crate::ledger::record::{Record, promoted};
 use crate::ledger::replica::{Point, Replica, Try};
 use crate::ledger::storage::Reply;
 use crate::ledger::twin;
+use crate::outcome::{attempt_of, outcome_of};
 
 pub const STEP: u64 = 100;
 /// While no sender does anything, the ledger is ticked only this often.
@@ -180,18 +182,28 @@ impl<'p> World<'p> {
         }
     }
 
-    /// Returns the reply that a waiting sender gets: a short rate limit becomes a 503 of the proxy's.
-    fn for_sender(&mut self, batch: &Batch, tried: Try, reply: Reply) -> Reply {
-        let deadline = self.ledger.retry_deadline(batch).filter(|_| self.plan.retries_rate_limits);
-        let answer = reply.answer.for_sender(deadline, UnixMillis(self.now as i64));
-        if answer != reply.answer {
+    /// Tells the ledger what the attempt has reached, and returns the reply as a waiting sender gets
+    /// it: a short rate limit becomes a 503 of the proxy's.
+    fn on_attempt(&mut self, batch: &mut Batch, tried: Option<Try>, reply: Reply) -> Reply {
+        let is_kept = tried.is_some() && self.plan.retries_rate_limits;
+        let is_sent = reply.is_sent || self.mutation == Mutation::TakeUnsentAsProof;
+        let outcome = if is_sent { outcome_of(reply.answer) } else { Outcome::NothingSent };
+        let scraped_at = self.ledger.scraped_at(batch).filter(|_| is_kept);
+        let mut attempt = attempt_of(outcome, scraped_at, UnixMillis(self.now as i64));
+        if tried.is_none() && reply.status() >= 429 {
+            let points = self.points_of(batch).1;
+            attempt.filtered =
+                points.iter().map(|it| self.plan.filtered.contains(&it.series)).collect();
+        }
+        self.ledger.on_attempt(batch, &attempt, Millis(self.now));
+        if let Some(tried) = tried.filter(|_| attempt.answer != reply.answer) {
             self.record.refusals.entry((tried.replica, tried.shard)).or_default().push(self.now);
         }
-        Reply { answer, ..reply }
+        Reply { answer: attempt.answer, ..reply }
     }
 
-    fn on_answered(&mut self, batch: Batch, tried: Option<Try>, reply: Reply) {
-        let reply = tried.map_or(reply, |it| self.for_sender(&batch, it, reply));
+    fn on_answered(&mut self, mut batch: Batch, tried: Option<Try>, reply: Reply) {
+        let reply = self.on_attempt(&mut batch, tried, reply);
         let ((replica, points), request, now) = (self.points_of(&batch), batch.request, self.now);
         let (is_poison, status) =
             (matches!(reply.fault, Some(Fault::Poisoned(..))), reply.status());
@@ -517,7 +529,12 @@ impl<'p> World<'p> {
     fn on_reached(&mut self, batch: Batch, tried: Option<Try>, back: u64) {
         let (replica, points) = self.points_of(&batch);
         let reply = Reply::to(replica, &points, self.plan, self.now, &mut self.dice);
-        self.record.on_reached(replica, &points, reply, self.plan, self.now);
+        let (dropped, sent): (Vec<_>, Vec<_>) =
+            points.iter().partition(|it| self.plan.filtered.contains(&it.series));
+        self.record.on_reached(replica, &sent, reply, self.plan, self.now);
+        if tried.is_none() || reply.status() < 429 {
+            self.record.on_reached(replica, &dropped, Reply::NOTHING_SENT, self.plan, self.now);
+        }
         let answered = reply.answered(self.now, back);
         if reply.fault == Some(Fault::Mute) && tried.is_some() {
             let next_try = answered + self.replicas[replica].proxied.pause;

@@ -20,6 +20,7 @@ use crate::runtime::clock::BusyOrIdleWait;
 use crate::runtime::metrics::Counter;
 use crate::upstream::endpoint::{Recipient, Waiting, WaitingPlace, waiting_by_source};
 use crate::upstream::loss_list::{Loss, LossCause};
+use crate::upstream::outcome::Outcome;
 use crate::upstream::redelivery::{FailedAttempt, Losses, Redelivery, UndeliverableReason};
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -206,7 +207,9 @@ impl QueueSenderState {
         message: String,
     ) -> FailedAttempt {
         self.logger.borrow_mut().on_refused(&message, self.now());
-        let failed = FailedAttempt { code: None, status: None, message, retry_after: None };
+        let outcome = Outcome::Failed { retry_after: None };
+        let failed =
+            FailedAttempt { outcome, code: None, status: None, message, retry_after: None };
         self.note_failure(meta, redelivery, place, &failed);
         failed
     }

@@ -1,0 +1,138 @@
+use twox_hash::XxHash3_64;
+
+use super::saved::Saved;
+use super::*;
+
+/// One connection of a client.
+#[derive(Clone, Copy, Default)]
+struct Line {
+    tenant: &'static str,
+    address: u32,
+    replica: u64,
+    is_pooled: bool,
+    now: u64,
+}
+
+impl Line {
+    fn at(address: u32) -> Line {
+        Line { address, ..Line::default() }
+    }
+
+    /// Sends requests, and returns their groups, with a `!` if unattributed. In a request, `east` is
+    /// a series of that value's target 0, and `east+12` has the `up` of its targets 1 and 2.
+    fn send(self, values: &mut GroupValues, requests: &str) -> String {
+        let mut last: Option<Found> = None;
+        let groups = requests.split(", ").map(|request| {
+            let tallies = Vec::from_iter(request.split_whitespace().map(tally));
+            let origin = Origin {
+                tenant: self.tenant.as_bytes(),
+                address: self.address.to_be_bytes().into(),
+                source: b"",
+                connection: last.as_ref().map(|it| &*it.group),
+                replica: Some(self.replica),
+                is_pooled: self.is_pooled,
+            };
+            last = values.on_request(&tallies, &origin, Millis(self.now));
+            last.as_ref().map_or("?".into(), |Found { group, is_unattributed }| {
+                String::from_utf8_lossy(group).into_owned()
+                    + if *is_unattributed { "!" } else { "" }
+            })
+        });
+        Vec::from_iter(groups).join(", ")
+    }
+}
+
+fn tally(text: &str) -> GroupTally {
+    let (value, ups) = text.split_once('+').unwrap_or((text, ""));
+    let hash = |target: char| XxHash3_64::oneshot(format!("{value} {target}").as_bytes());
+    let (ups, target) = (ups.chars().map(hash).collect(), hash(ups.chars().next().unwrap_or('0')));
+    GroupTally { value: value.as_bytes().into(), metrics: 1, ups, target }
+}
+
+#[test]
+fn a_request_belongs_to_the_value_of_most_of_its_senders_targets() {
+    for (requests, expected) in [
+        (", east, db east+1, db, west, ", "?, east, east, east, east, east"),
+        ("east+123 db+1, db+2, db+1 es", "east, east, east"),
+        ("east+123, disks+1 east, disks+2", "east, east, east"),
+        ("east+1, east+2, east+3, disks+1, disks+2", "east, east, east, east, east"),
+        ("disks+1, east+1, east+2, disks+1", "disks, east, east, east"),
+        ("z+123 a+1, a+1, a+1, a+1, a+2", "z, z, z, z, z"),
+        ("b+1 a+1, a+1 b+1, b+1", "a, a, a"),
+        ("db+123 +1, db+1", ", "),
+    ] {
+        assert_eq!(Line::at(1).send(&mut GroupValues::default(), requests), expected, "{requests}");
+    }
+}
+
+#[test]
+fn thousands_of_targets_outnumber_hundreds() {
+    let targets = |count: u32| String::from_iter((0x100..0x100 + count).filter_map(char::from_u32));
+    let requests = format!("a+{} z+{}, a+1", targets(700), targets(2000));
+    assert_eq!(Line::at(1).send(&mut GroupValues::default(), &requests), "z, z");
+}
+
+#[test]
+fn behind_one_address_a_connection_keeps_its_group() {
+    let values = &mut GroupValues::default();
+    for (group, ups) in [("east", "123"), ("west", "12"), ("east", "1")] {
+        let groups = Line::at(1).send(values, &format!("{group}+{ups} db, db"));
+        assert_eq!(groups, format!("{group}, {group}"));
+    }
+}
+
+#[test]
+fn a_cluster_that_joins_at_a_shared_address_is_not_taken_for_the_first() {
+    let values = &mut GroupValues::default();
+    (0..2).for_each(|replica| _ = Line { replica, ..Line::at(1) }.send(values, "east+123"));
+    assert_eq!(Line::at(1).send(values, "west, west+1"), "west, west");
+}
+
+#[test]
+fn behind_a_pooling_balancer_the_target_decides_and_the_rest_is_reported() {
+    let (values, line) = (&mut GroupValues::default(), Line { is_pooled: true, ..Line::at(1) });
+    let groups = line.send(values, "east+123 db, west+1 search, db, search, east, north");
+    assert_eq!(groups, "east, west, east, west, east, north");
+    assert_eq!(line.send(values, "west+1 db, db"), "west, !");
+}
+
+#[test]
+fn a_replica_at_a_new_address_learns_from_the_targets_of_the_other() {
+    let values = &mut GroupValues::default();
+    Line::at(1).send(values, "disks+1, east+123 disks+12");
+    assert!(values.is_foreign(b"", b"disks") && !values.is_foreign(b"", b"east"));
+    assert_eq!(Line::at(2).send(values, "disks+1, disks+2 east, east+1"), "east, east, east");
+}
+
+#[test]
+fn a_restart_keeps_each_senders_group() {
+    let before = &mut GroupValues::default();
+    for (address, group) in [(1, "east"), (2, "west")] {
+        Line::at(address).send(before, &format!("{group}+123 disks+12"));
+    }
+    let written = before.save().expect("there is evidence").encode();
+    for file in [&written, include_str!("../../../tests/released/groups-1.json")] {
+        let saved = Saved::parse(file.as_bytes()).expect("it can be read");
+        let values = &mut GroupValues::restored(saved, Millis(0));
+        let groups =
+            [1, 2].map(|it| Line { now: 300_000, ..Line::at(it) }.send(values, "disks+1, disks+2"));
+        assert_eq!(groups, ["east, east", "west, west"]);
+    }
+    assert!((0..written.len()).all(|end| Saved::parse(&written.as_bytes()[..end]).is_none()));
+}
+
+#[test]
+fn a_tenant_with_ever_new_clients_costs_no_other_its_evidence() {
+    let (values, good) = (&mut GroupValues::default(), Line { tenant: "good", ..Line::at(1) });
+    good.send(values, "east+1");
+    (0..ENTRIES_MAX as u32).for_each(|address| _ = Line::at(address).send(values, "a+1"));
+    assert!(values.entries <= ENTRIES_MAX + 2);
+    assert_eq!(good.send(values, "db"), "east");
+}
+
+#[test]
+fn nothing_recent_is_swept_below_the_limit() {
+    let values = &mut GroupValues::default();
+    (0..ENTRIES_MAX as u32 / 2 - 9).for_each(|address| _ = Line::at(address).send(values, "a+1"));
+    assert_eq!(Line { now: SWEEP_INTERVAL.0, ..Line::at(1) }.send(values, "db"), "a");
+}
