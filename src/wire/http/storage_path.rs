@@ -80,7 +80,7 @@ const ROUTES: &[(Purpose, Match, &[&str])] = &[
     (Administration, Tree, &[
         "/api/v1/admin/", "/api/v1/alert", "/api/v1/blocks/", "/api/v1/upload/",
         "/api/v1/user-overrides/", "/v1/rules/", "/api/prom/rules/", "/api/v2/buckets/",
-        "/alertmanager/api/", "/debug/pprof/", "/-/", "/snapshot/", "/tags/",
+        "/alertmanager/api/", "/debug/pprof/", HEALTH_TREE, "/snapshot/", "/tags/",
     ]),
     (Administration, Part, &[
         "admin", "alertmanager", "authorizations", "compactor", "config", "debug", "delete",
@@ -90,6 +90,8 @@ const ROUTES: &[(Purpose, Match, &[&str])] = &[
     (Administration, Word, &["ring"]),
 ];
 
+/// Prometheus has its health checks here, beside `/-/quit`.
+const HEALTH_TREE: &str = "/-/";
 /// InfluxDB's path, which other servers use for remote write.
 pub const INFLUX_WRITE: &str = "/write";
 
@@ -108,6 +110,16 @@ impl Purpose {
             let path = String::from_utf8_lossy(path) + "/";
             entries(Tree).find(|it| path.contains(it.1))
         })
+    }
+
+    /// Like [`Purpose::of`], for a request that is no remote write. Below a tree, the last segment is
+    /// a user's name for something: `/config/v1/rules/live` is no health check.
+    pub fn of_other(path: &[u8]) -> Option<Purpose> {
+        let (purpose, end) = Purpose::of(path)?;
+        let text = String::from_utf8_lossy(path);
+        let before = text.rfind(end).and_then(|at| text.get(..=at)).unwrap_or_default();
+        let mut trees = entries(Tree).filter(|it| !it.0.is_write() && it.1 != HEALTH_TREE);
+        Some(trees.find(|it| before.contains(it.1)).map_or(purpose, |it| it.0))
     }
 
     /// Returns the ends of this purpose's paths.
@@ -252,6 +264,16 @@ mod tests {
             /internal/force_merge /prettify-query /snapshot/delete_all /influx/query \
             /api/v1/series/datadog/api/v1/series /datadog/api/v1/series/../../../../api/v1/series";
         assert_all(PathKind::Guarded, "", &Vec::from_iter(all.split_whitespace()));
+    }
+
+    #[test]
+    fn the_name_of_a_rule_group_makes_no_health_check_and_no_write() {
+        for name in ["live", "ns/health", "ns/ping", "ns/write"] {
+            let path = format!("/prometheus/config/v1/rules/{name}");
+            assert_eq!(Purpose::of_other(path.as_bytes()), Some(Administration), "{name}");
+        }
+        let others = [&b"/-/ready"[..], b"/datadog/api/v1/series", b"/api/v1/query", b"/x"];
+        assert_eq!(others.map(Purpose::of_other), [Some(Health), Some(Import), Some(Read), None]);
     }
 
     #[test]

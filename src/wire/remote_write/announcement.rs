@@ -97,7 +97,7 @@ impl Intent {
         let has_data = head.framing != Framing::Length(0)
             && !["GET", "HEAD", "OPTIONS"].contains(&head.method)
             && first(head, READ_VERSION_HEADER).is_none();
-        let is_query = match Purpose::of(path).map(|it| it.0) {
+        let is_query = match Purpose::of_other(path) {
             Some(Purpose::Import) if has_data => return Intent::Metrics,
             Some(Purpose::RemoteWrite | Purpose::OtherWrite) | None if has_data => {
                 return Intent::Unknown;
