@@ -133,7 +133,7 @@ pub fn start_with(
     let groups = groups.with_reserved(reserved_groups(&state, clock));
     let groups = groups.with_progress(progress_before(&state, config.health_tick));
     let groups = Arc::new(if cluster.is_some() { groups.without_leader() } else { groups });
-    let HoldSetup { path: hold_path, opened, own: own_hold_dir, why_missing } =
+    let HoldSetup { path: hold_path, opened, own: own_hold_dir, why_missing, stranded } =
         HoldSetup::open(&config, home.as_ref(), &groups, watch, (clock, &log))?;
     let (hold_dir, mut recovery) = opened.unzip();
     let (hold_dir, inherited, hold_dir_space) =
@@ -257,6 +257,7 @@ pub fn start_with(
         sender_counters: (0..ENDPOINTS_EVER_MAX).map(|_| OnceLock::new()).collect(),
         hold_dir_space,
         why_no_hold_dir: why_missing,
+        stranded,
         ledgers,
         upstreams: ArcSwap::from_pointee(Upstreams::default()),
         reloads: CopyOnWrite::new(ReloadStatus::since(began)),

@@ -22,6 +22,7 @@ pub fn all(state: &AdminState) -> Vec<String> {
             ))
         })),
         first_few(state.why_no_hold_dir.iter().map(|why| no_hold_dir(why))),
+        first_few(state.stranded.get().into_iter().flatten().cloned()),
         first_few(state.odd_settings.load().iter().cloned()),
         first_few(groups.values().filter_map(|it| discards::note(it, state.clock.now()))),
         first_few(groups.values().filter_map(|it| group_faults::notes(it))),

@@ -44,6 +44,8 @@ pub struct AdminState {
     pub hold_dir_space: Option<Arc<HoldDirSpace>>,
     /// The reason why the default hold directory could not be had.
     pub why_no_hold_dir: Option<String>,
+    /// Describes the held requests in the directories of earlier configurations.
+    pub stranded: Arc<OnceLock<Vec<String>>>,
     pub upstreams: ArcSwap<Upstreams>,
     pub reloads: CopyOnWrite<ReloadStatus>,
     /// Describes the current settings that are hardly meant.

@@ -7,7 +7,7 @@ use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::config::{Config, HoldDirSetting};
 use crate::election::group_state::GroupRegistry;
@@ -26,6 +26,8 @@ pub(super) struct HoldSetup {
     pub own: Option<OwnHoldDir>,
     /// The reason why the program has no directory of its own, although it wants one.
     pub why_missing: Option<String>,
+    /// Describes the held requests in the directories of earlier configurations, once those are read.
+    pub stranded: Arc<OnceLock<Vec<String>>>,
 }
 
 impl HoldSetup {
@@ -68,10 +70,14 @@ impl HoldSetup {
             let setup =
                 recover(&own.path, disk).map_err(|it| format!("{}: {it}", own.path.display()))?;
             let (tidied, config, log) = (own.clone(), config.clone(), log.clone());
+            let stranded = setup.stranded.clone();
             // Reading the other directories may take seconds, and the next start tries again.
-            let _ = std::thread::Builder::new()
-                .name("tidy".into())
-                .spawn(move || tidied.tidy_others(&config, &log));
+            let _ = std::thread::Builder::new().name("tidy".into()).spawn(move || {
+                stranded
+                    .get_or_init(|| tidied.tidy_others(&config))
+                    .iter()
+                    .for_each(|it| log.warn(it));
+            });
             Ok(HoldSetup { own: Some(own), ..setup })
         });
         Ok(opened.unwrap_or_else(|why| {

@@ -25,7 +25,6 @@ use crate::journal::io::hold_dir::is_segment_name;
 use crate::journal::io::recovery::{self, HoldDirSettings};
 use crate::queue::io::disk::LockedDir;
 use crate::runtime::clock::Clock;
-use crate::runtime::log::Log;
 use crate::server::saved_files::{self, GROUPS_FILE, LOSSES_FILE};
 use crate::wire::http::loan::is_secret_parameter;
 use crate::wire::http::rewrite::EndpointPath;
@@ -108,8 +107,9 @@ impl OwnHoldDir {
         }
     }
 
-    /// Deletes the directories beside this one that hold nothing, and logs those that do.
-    pub fn tidy_others(&self, config: &Config, log: &Log) {
+    /// Deletes the directories beside this one that hold nothing, and describes those that do.
+    pub fn tidy_others(&self, config: &Config) -> Vec<String> {
+        let mut stranded = Vec::new();
         let of_this_port = format!("{NAME_PREFIX}{}-", config.listen[0].port());
         let others = self.path.parent().into_iter().flat_map(directories);
         for path in others.filter(|it| *it != self.path && it.join(OWNER_FILE).exists()) {
@@ -120,7 +120,7 @@ impl OwnHoldDir {
             };
             match held_requests(disk.clone(), config) {
                 Some(0) if is_unused => _ = fs::remove_dir_all(&path),
-                Some(held @ 1..) => log.warn(&format!(
+                Some(held @ 1..) => stranded.push(format!(
                     "{} has {} for other endpoints or another address, which this process does not \
                      send. Start with that --hold-dir to send them, or delete it",
                     path.display(),
@@ -129,6 +129,7 @@ impl OwnHoldDir {
                 Some(_) | None => {}
             }
         }
+        stranded
     }
 }
 

@@ -78,6 +78,7 @@ fn held_samples_survive_a_restart_and_go_only_to_the_storage_that_they_were_mean
     host.directories().iter().for_each(|it| age(it));
     let between = host.start(&other, "");
     between.line_with("held requests for other endpoints");
+    assert!(host.status().contains("held requests for other endpoints"));
     stop(between);
     assert_eq!((host.directories().len(), other.got().len()), (1, 0));
     let _last = host.start(&meant, "");
