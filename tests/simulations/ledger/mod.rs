@@ -172,8 +172,8 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
 
 #[test]
 fn a_sender_may_be_late_behind_what_its_twin_has_dropped_only_if_a_503_has_made_it_keep_that() {
-    // The storage answers 429 for seven minutes, and the backlog then takes 35 s to send.
-    let plan = Plan { retries_rate_limits: false, ..Plan::with_hindrances(11_004_972) };
+    // The storage answers 429 for minutes, and the backlog then takes a while to send.
+    let plan = Plan { retries_rate_limits: false, ..Plan::with_hindrances(11_058_318) };
     let run = || World::run_all(true, &plan, Mutation::None).expect("the run ends").remove(0);
     let [mut never_refused, mut never_dropped] = [run(), run()];
     assert_eq!(law::check(&plan, &never_refused), Ok(()));
