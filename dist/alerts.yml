@@ -15,7 +15,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: '{{ or $labels.instance $labels.job }} does not answer'
+          summary: 'Highlander {{ or $labels.instance $labels.job }} is down'
           runbook_url: RUNBOOK.md#highlanderdown
 
       - alert: HighlanderFault
@@ -23,14 +23,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'The status page of {{ $labels.instance }} says what is wrong: {{ $labels.kind }}'
+          summary: 'Highlander {{ $labels.instance }} has a fault of kind {{ $labels.kind }}. Its status page says what to do'
           runbook_url: RUNBOOK.md#highlanderfault
 
       - alert: HighlanderLosses
         expr: time() - highlander_last_loss_timestamp_seconds{cause!="silence"} < 600
         labels: {severity: warning}
         annotations:
-          summary: 'The status page of {{ $labels.instance }} lists a loss: {{ $labels.cause }}'
+          summary: 'Samples were lost ({{ $labels.cause }}). The status page of {{ $labels.instance }} lists them'
           runbook_url: RUNBOOK.md#highlanderlosses
 
       - alert: HighlanderLosingSamples
@@ -56,7 +56,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'No source of group "{{ $labels.group }}" is there: nothing of it is stored'
+          summary: 'No replica of group "{{ $labels.group }}" is sending, so none of its data is stored'
           runbook_url: RUNBOOK.md#highlandernothingpromoted
 
       - alert: HighlanderDeliveryStopped
@@ -91,7 +91,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'Group "{{ $labels.group }}" has one living source: if that one dies there is a gap'
+          summary: 'Group "{{ $labels.group }}" has only one replica that is up. If that one fails, there will be a gap'
           runbook_url: RUNBOOK.md#highlandernostandby
 
       - alert: HighlanderPromotedDelayed
@@ -100,7 +100,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: 'Data of the promoted source of group "{{ $labels.group }}" has waited on {{ $labels.instance }} for {{ $value | humanizeDuration }}'
+          summary: 'Data of group "{{ $labels.group }}" is delayed in {{ $labels.instance }} by {{ $value | humanizeDuration }}'
           runbook_url: RUNBOOK.md#highlanderpromoteddelayed
 
       - alert: HighlanderHandshakesFail
@@ -108,5 +108,5 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} refuses connections of sources in the TLS handshake, or they refuse it'
+          summary: 'TLS handshakes between senders and {{ $labels.instance }} are failing'
           runbook_url: RUNBOOK.md#highlanderhandshakesfail

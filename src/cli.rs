@@ -422,15 +422,33 @@ admin_command! {
 }
 
 admin_command! {
-    /// Print the state of a running node: groups, sources and why they are not promoted, endpoints, the
-    /// last losses and hand-overs. Exits 0 if it is ready.
+    /// Print the state of a running node: what is wrong and what to do, replicas, storages and nodes,
+    /// losses and failovers. Exits 0 if it is ready.
     #[argh(subcommand, name = "status")]
     Status {
         /// print the status as JSON
         #[argh(switch)]
         pub json: bool,
+
+        /// show all groups, and not only those in trouble
+        #[argh(switch)]
+        pub all: bool,
     }
 }
+
+/// The words behind `ctl` that are no command of their own.
+const ACTIONS: [&str; 10] = [
+    "explain",
+    "promote",
+    "pin",
+    "unpin",
+    "drain",
+    "handover",
+    "reload",
+    "skip",
+    "acknowledge",
+    "retire",
+];
 
 /// Default address of the admin listener.
 const ADMIN: &str = "127.0.0.1:9092";
@@ -519,7 +537,13 @@ fn fault(output: &str, args: &[&str]) -> String {
         return "an argument behind the password is none: a value with a blank needs quotes".into();
     }
     let program = Cli::get_args_info();
+    if ACTIONS.contains(&argument) && at == 0 {
+        return format!("did you mean: highlander ctl {argument}");
+    }
     let command = args[..at].iter().find(|arg| program.commands.iter().any(|it| it.name == **arg));
+    if (command, argument) == (Some(&"check"), "--config") {
+        return "Usage: highlander check FILE".into();
+    }
     match advice_on_flag(argument.trim_matches('"'), command.copied(), &program) {
         Some(advice) => format!("{}: {advice}", output.trim_end()),
         None => output.to_owned(),

@@ -31,6 +31,7 @@ mod yaml;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::admin::state::RepairSettings;
 use crate::base::limits::MESSAGE_BYTES_MAX;
 use crate::base::limits::{
     BODY_BYTES_MAX, CONNECTIONS_MAX, CORES_LIMIT, COVERAGE_PERCENT_MIN, DECODED_BYTES_MAX,
@@ -86,6 +87,8 @@ pub struct Config {
     pub admin: Option<Admin>,
     /// The storages to send to; at least one.
     pub endpoints: Vec<EndpointSetting>,
+    /// The configuration file, if the endpoints are those of its `remote_write`.
+    pub endpoints_file: Option<PathBuf>,
     /// Interval between two checks for silent sources.
     pub health_tick: Millis,
     /// How long a source may be silent before it counts as lost.
@@ -177,11 +180,21 @@ impl Config {
         let cli = &cli;
         let source_rules =
             file.as_ref().map(|file| file.source_rules(&mut faults)).unwrap_or_default();
+        let has_endpoints =
+            flags.remote.is_none() && file.as_ref().is_some_and(ConfigFile::has_endpoints);
+        if file.is_some() && !has_endpoints && cli.remote.is_none() {
+            faults.warn(format!("no storage is configured, so Highlander writes to {DEFAULT_REMOTE}. Add remote_write to the file, or give --remote"));
+        }
         let mut config = Config {
             listen: listen(&cli.listen, &mut faults),
             web: web_config(cli, &mut faults),
             admin: admin(cli, &mut faults),
             endpoints: endpoints(flags, cli, file.as_ref(), &mut faults),
+            endpoints_file: flags
+                .config
+                .as_ref()
+                .filter(|_| has_endpoints)
+                .and_then(|it| std::path::absolute(it).ok()),
             health_tick: faults.duration("--health-tick", &cli.health_tick, 1000),
             expiry: Expiry {
                 expiry: faults.duration("--health-expiry", &cli.health_expiry, 5000),
@@ -282,8 +295,7 @@ impl Config {
         refuse_hold_dir(&config, cli, &mut faults);
         let has_no_key = config.cluster.is_some() && cli.cluster_key_file.is_none();
         if config.web.is_some() && has_no_key {
-            let what =
-                "needs --cluster-key-file in a cluster: without a key anybody can speak as a node";
+            let what = "needs --cluster-key-file in a cluster: without a key, anybody on the network can pose as a node";
             faults.add("--web-config", what);
         }
         if config.cluster.is_some() && config.groups_max > GROUPS_MAX {
@@ -318,6 +330,23 @@ impl Config {
         warn_of_direct_endpoints(&config.endpoints, &mut faults);
         config.warnings = [faults.warnings(), config.odd_settings.clone()].concat();
         if faults.are_none() { Ok(config) } else { Err(faults.into_all()) }
+    }
+
+    /// Returns what the status needs to offer a `repair` command.
+    pub fn repair_settings(&self) -> RepairSettings {
+        let IdentityConfig { replica_labels, group_labels, .. } = &self.recognition;
+        let remote = self.endpoints.first().filter(|it| !it.is_trial && !it.url.contains("***"));
+        RepairSettings {
+            file: self.endpoints_file.as_ref().map(|it| it.display().to_string()),
+            endpoints: self.endpoints.iter().map(|it| it.name.clone()).collect(),
+            remote: remote
+                .map(|it| (it.url.clone(), matches!(it.mount.path, EndpointPath::Prefix(_)))),
+            replica_labels: replica_labels
+                .names()
+                .map(|it| String::from_utf8_lossy(it).into())
+                .collect(),
+            group_labels: group_labels.names().to_vec(),
+        }
     }
 
     /// Returns the URLs of the endpoints without secrets, and the folders of their queues.
@@ -439,7 +468,7 @@ fn web_config(cli: &Cli, faults: &mut Faults) -> Option<PathBuf> {
         Err(found) => found.iter().for_each(|fault| faults.add("--web-config", fault)),
         Ok(rules) if rules.tls.is_none() && !rules.users.is_empty() => {
             let clear =
-                "--web-config has users and no TLS: whoever is on the way reads their passwords";
+                "--web-config has users and no TLS: passwords cross the network in plain text";
             faults.warn(clear);
         }
         Ok(_) => {}
@@ -459,14 +488,13 @@ fn admin(cli: &Cli, faults: &mut Faults) -> Option<Admin> {
     };
     let Some(text) = &cli.admin else {
         if web.is_some() {
-            faults.add("--admin-web-config", "is for an --admin address");
+            faults.add("--admin-web-config", "needs --admin");
         }
         return None;
     };
     let address = address(text, ADMIN_PORT).map_err(|fault| faults.add("--admin", fault)).ok()?;
     if !address.ip().is_loopback() && !asks {
-        let others = "--admin is reached from other machines, and asks nobody who they are: \
-                      users or client certificates in --admin-web-config do";
+        let others = "--admin can be reached from other machines without a login. To require one, add users or client certificates to --admin-web-config";
         faults.warn(others);
     }
     Some(Admin { address, web })
@@ -523,16 +551,19 @@ fn endpoints(
         if endpoint.tls.as_ref().is_some_and(|tls| tls.insecure_skip_verify) {
             let path = path(index, "tls_config");
             faults.warn(format!(
-                "{path}: insecure_skip_verify: whoever gets between can be the endpoint"
+                "{path}: insecure_skip_verify: the storage's certificate is not checked, so anybody on the network can pose as the storage"
             ));
         }
     }
     written
 }
 
+/// Prometheus' own address, as in the original Highlander.
+const DEFAULT_REMOTE: &str = "http://localhost:9090";
+
 /// Parses `--remote` into an endpoint with default settings.
 fn remote(text: Option<&str>, faults: &mut Faults) -> EndpointSetting {
-    let text = text.unwrap_or("http://localhost:9090").trim();
+    let text = text.unwrap_or(DEFAULT_REMOTE).trim();
     if text.eq_ignore_ascii_case("none") {
         return EndpointSetting::trial();
     }

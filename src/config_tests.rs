@@ -50,7 +50,7 @@ fn every_fault_is_named_at_once() {
         "--driver 'kqueue'",
         "--cores '1025' is more than 1024",
         "--max-groups '10001' is more than 10000",
-        "--max-sources '0' is not a number from 1 on",
+        "--max-sources '0' is not a whole number of at least 1",
         "--max-body 'big'",
         "--remote-password needs",
         "--cluster-bind '0.0.0.0:6746' is no loopback",
@@ -402,7 +402,7 @@ fn nobody_is_believed_about_others_unless_it_is_said_and_everybody_about_his_wei
 fn networks_that_are_none_or_too_many_are_faults() {
     let cli = Cli { trusted_proxies: vec!["10.0.0.1/8".into(), "x".into()], ..Cli::default() };
     let expected = [
-        "--trusted-proxies '10.0.0.1/8' has bits behind its first 8: did you mean 10.0.0.0/8?",
+        "--trusted-proxies '10.0.0.1/8' has bits set beyond its /8 prefix: did you mean 10.0.0.0/8?",
         "--trusted-proxies 'x' is not an address or a network such as 10.0.0.7 or 10.0.0.0/8",
     ];
     assert_eq!(faults(cli), expected);
@@ -427,8 +427,8 @@ fn headers_that_name_tenants_are_read_unless_they_could_not_or_should_not() {
     let found = of(&["Cookie", "Host", "a:b"]).expect_err("none of them is good");
     let expected = [
         "--tenant-headers 'Cookie' holds a secret, and",
-        "--tenant-headers 'Host' does not reach the endpoint",
-        "--tenant-headers 'a:b' is no name of a header",
+        "--tenant-headers 'Host' is not passed on",
+        "--tenant-headers 'a:b' is not a valid header name",
     ];
     assert_eq!(found.len(), expected.len());
     assert!(found.iter().zip(expected).all(|(it, start)| it.starts_with(start)), "{found:?}");

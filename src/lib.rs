@@ -65,6 +65,7 @@ pub mod ctl;
 pub mod demo;
 pub mod election;
 pub mod http_client;
+pub mod incidents;
 pub mod journal;
 pub mod ledger;
 pub mod proxy;

@@ -23,6 +23,7 @@ use std::thread::JoinHandle;
 use arc_swap::ArcSwap;
 
 use crate::admin;
+use crate::admin::incidents::IncidentThread;
 use crate::admin::reloads::ReloadStatus;
 use crate::admin::reporter::{self, ReporterThread};
 use crate::admin::state::{AdminState, Upstreams};
@@ -75,6 +76,7 @@ pub struct RunningServer {
     gossip: Option<gossip::RunningGossip>,
     /// The thread that exchanges status reports with the other nodes. `None` outside a cluster.
     reporter: Option<ReporterThread>,
+    incidents: IncidentThread,
     admin: Option<admin::RunningAdmin>,
     pub admin_state: Arc<AdminState>,
     workers: Vec<Worker>,
@@ -262,6 +264,8 @@ pub fn start_with(
         upstreams: ArcSwap::from_pointee(Upstreams::default()),
         reloads: CopyOnWrite::new(ReloadStatus::since(began)),
         odd_settings: ArcSwap::from_pointee(config.odd_settings.clone()),
+        repair_settings: ArcSwap::from_pointee(config.repair_settings()),
+        incidents: Default::default(),
         cluster: cluster_handle.clone(),
         peers: ArcSwap::default(),
         clock,
@@ -275,6 +279,7 @@ pub fn start_with(
     let queues = queues::start_senders(opened, &admin_state, &config)?;
     let state = ReloadState::new(config, registry, settings, queues, own_hold_dir.clone());
     let reloader = Reloader::new(read, admin_state.clone(), thread_settings, shared, state);
+    let incidents = IncidentThread::start(admin_state.clone()).map_err(StartError::Thread)?;
     let reload = reloader.clone();
     let reload = Box::new(move |who: &str| reload.reload(who));
     if let Some(admin) = &admin {
@@ -286,6 +291,7 @@ pub fn start_with(
         ticker,
         gossip,
         reporter,
+        incidents,
         admin,
         admin_state,
         workers,
@@ -321,6 +327,7 @@ impl RunningServer {
     /// threads have ended.
     pub fn stop(self) {
         let AdminState { clock, log, .. } = &*self.admin_state;
+        self.incidents.stop();
         self.admin_state.set_shutting_down();
         self.reporter.iter().for_each(ReporterThread::report_now);
         self.reloader.end();
@@ -334,7 +341,7 @@ impl RunningServer {
         }
         for worker in self.workers {
             if let Err(error) = worker.join() {
-                log.error(&format!("a core ended badly: {error}"));
+                log.error(&format!("a worker thread has failed: {error}"));
             }
         }
         if self.hold_dir.is_none() {
@@ -345,14 +352,14 @@ impl RunningServer {
                 .sum()
             {
                 log.warn(&format!(
-                    "{} with held samples end with this process: --hold-dir would keep them",
+                    "{} with buffered samples are lost at this shutdown. Set --hold-dir to keep them",
                     counted(held, "request")
                 ));
             }
         }
         let is_hanging = self.hold_dir.is_some_and(|thread| !thread.stop(HOLD_WRITE_DEADLINE));
         if is_hanging {
-            log.error("--hold-dir has not taken the last records: its disk hangs");
+            log.error("the last buffered samples were not written to --hold-dir, because its disk does not respond");
         }
         // The thread has no panics of its own.
         self.password_thread.into_iter().for_each(|password_thread| _ = password_thread.join());

@@ -139,10 +139,11 @@ impl ListenerAccess {
                 let rules =
                     AccessRules { users: rules.users.with_known_passwords(&before.users), ..rules };
                 if !std::mem::take(&mut file_check.is_confirming_read) {
-                    self.log.info(&format!("who may reach the {} was read again", self.listener));
+                    self.log
+                        .info(&format!("the access rules of the {} were reloaded", self.listener));
                 }
                 if before.requires_identity && !rules.requires_identity {
-                    let all = format!("the {} asks nobody any more who he is", self.listener);
+                    let all = format!("the {} no longer asks for a login", self.listener);
                     self.log.warn(&all);
                 }
                 // The modification times of newly named files are not known yet.
@@ -161,7 +162,10 @@ impl ListenerAccess {
                     file_check.is_auth_removal_pending,
                 ) = (None, false, false);
                 for fault in faults.iter().filter(|fault| !file_check.faults.contains(fault)) {
-                    self.log.error(&format!("{}: {fault}; it goes on as before", self.listener));
+                    self.log.error(&format!(
+                        "{}: {fault}; the previous rules still apply",
+                        self.listener
+                    ));
                 }
                 file_check.faults = faults;
             }

@@ -21,10 +21,10 @@ use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
 use crate::election::promotion::WantedSource;
 use crate::election::source::{GroupName, SourceId};
 use crate::election::source_state::SourceState;
+use crate::incidents::loss_list::Loss;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::Skipped;
 use crate::queue::io::handle::SkipScope;
-use crate::upstream::loss_list::Loss;
 use crate::wire::http::head::query_pairs;
 use crate::wire::http::page::{Page, PageStatus};
 
@@ -90,9 +90,10 @@ pub fn run_action(
         Action::Skip => skip(&arguments, state, who),
         Action::Acknowledge => acknowledge(&arguments, state, who),
         Action::Retire => retire(&arguments, state, who),
-        Action::Reload if arguments.has_any_argument() => {
-            refuse(PageStatus::BadRequest, "all of the configuration is read, or nothing")
-        }
+        Action::Reload if arguments.has_any_argument() => refuse(
+            PageStatus::BadRequest,
+            "reload takes no arguments: it reads the whole configuration",
+        ),
         Action::Reload => match reload(who) {
             Ok(changes) => Ok((PageStatus::Ok, changes)),
             Err(faults) => refuse(PageStatus::Conflict, faults.join("\n")),
@@ -149,7 +150,7 @@ impl<'t> ActionArguments<'t> {
                 }
             };
             if place.replace(value).is_some() {
-                return refuse(PageStatus::BadRequest, "the same is said twice");
+                return refuse(PageStatus::BadRequest, "an argument is given twice");
             }
         }
         Ok(arguments)
@@ -184,7 +185,7 @@ impl<'t> ActionArguments<'t> {
                 (None, _) => refuse(PageStatus::NotFound, "no group is known here yet"),
                 (Some(_), Some(_)) => refuse(
                     PageStatus::BadRequest,
-                    "which group? say group=, and tenant= if it has one",
+                    "there are several groups: name one with --group (group=), and --tenant (tenant=) if it has one",
                 ),
             };
         }
@@ -223,9 +224,7 @@ impl ActionGroup {
         let mut known = sources.all.iter().filter(|it| source_name(&it.name) == wanted);
         match (known.next(), known.next()) {
             (Some(source), None) => Ok(source.clone()),
-            (Some(_), Some(_)) => {
-                refuse(PageStatus::Conflict, "two sources are shown by that name")
-            }
+            (Some(_), Some(_)) => refuse(PageStatus::Conflict, "two sources have that name"),
             (None, _) => {
                 let mut names: Vec<String> =
                     sources.all.iter().map(|it| source_name(&it.name)).collect();
@@ -278,7 +277,7 @@ fn ensure_led(group: &GroupState, view: &GroupView) -> Result<(), ActionError> {
     let why = match view.role {
         NodeRole::Leader => return Ok(()),
         NodeRole::Relay(to) => {
-            format!("another node leads {called}: the one that is reached at {to}")
+            format!("another node leads {called}: ask the node at {to}")
         }
         NodeRole::Mirror => format!("another node leads {called}"),
         NodeRole::LeaderGone | NodeRole::LeaderUnknown => format!("nobody leads {called} now"),
@@ -300,15 +299,14 @@ fn promote(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Ac
         return refuse(PageStatus::Conflict, "the promoted source is pinned: unpin it first");
     }
     if !led.is_source_live(&source) {
-        return refuse(PageStatus::Conflict, format!("source '{called}' is not there"));
+        return refuse(PageStatus::Conflict, format!("source '{called}' is down"));
     }
     let weight = source.heard().weight;
     let outweighing = led.highest_weight(|it| it.id != source.id && it.heard().weight > weight);
     if let Some(outweighing) = outweighing {
         let outweighing = source_name(&outweighing.name);
         let why = format!(
-            "source '{outweighing}' has a bigger weight and would take the seat back: pin '{called}' \
-             in place of promoting it"
+            "source '{outweighing}' has a higher weight and would be promoted again: pin '{called}' instead"
         );
         return refuse(PageStatus::Conflict, why);
     }
@@ -331,12 +329,12 @@ fn pin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Action
         return Ok((PageStatus::Ok, format!("source '{called}' is pinned already")));
     }
     if !led.is_promoted(&source) && !led.is_source_live(&source) {
-        return refuse(PageStatus::Conflict, format!("source '{called}' is not there"));
+        return refuse(PageStatus::Conflict, format!("source '{called}' is down"));
     }
     led.request(source.id, PinState::Pinned, state);
     log_action(state, who, &format!("source '{called}' pinned"), &led.group.name);
     let message = match led.is_promoted(&source) {
-        true => format!("source '{called}' is pinned to its seat"),
+        true => format!("source '{called}' is now pinned"),
         false => {
             format!("source '{called}' is being promoted and pinned")
         }
@@ -361,7 +359,7 @@ fn unpin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Acti
     }
     led.request(source.id, PinState::Unpinned, state);
     log_action(state, who, &format!("source '{called}' pinned no more"), &led.group.name);
-    Ok((PageStatus::Accepted, format!("source '{called}' is pinned no more")))
+    Ok((PageStatus::Accepted, format!("source '{called}' is no longer pinned")))
 }
 
 /// Drains a source in the named group, or in all groups. The successor is pinned if the drained
@@ -398,7 +396,7 @@ fn drain(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Acti
         }
         let called = describe_group(&led.group.name);
         let Some(successor) = led.highest_weight(|it| !is_drained(it)) else {
-            faults.push(format!("in {called} nobody else is there"));
+            faults.push(format!("{called} has no other replica that is up"));
             continue;
         };
         let weight = drained_here.iter().map(|it| it.heard().weight).max();
@@ -421,7 +419,10 @@ fn drain(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Acti
         _ if !is_known => {
             refuse(PageStatus::NotFound, format!("source '{drained}' is not known here"))
         }
-        ([], []) => Ok((PageStatus::Ok, format!("source '{drained}' sits in no seat here"))),
+        ([], []) => Ok((
+            PageStatus::Ok,
+            format!("source '{drained}' is not promoted in any group on this node"),
+        )),
         (messages, []) => Ok((PageStatus::Accepted, messages.join("; "))),
         (messages, faults) => refuse(PageStatus::Conflict, [messages, faults].concat().join("; ")),
     }
@@ -430,7 +431,10 @@ fn drain(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Acti
 /// Gives the lead of the named group, or of all groups, to another node.
 fn transfer_lead(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
     if arguments.source.is_some() {
-        return refuse(PageStatus::BadRequest, "it is groups that are given to another node");
+        return refuse(
+            PageStatus::BadRequest,
+            "handover moves whole groups to another node, and takes no source",
+        );
     }
     let Some(cluster) = state.cluster.as_ref().filter(|cluster| !cluster.other_nodes().is_empty())
     else {
@@ -447,12 +451,15 @@ fn transfer_lead(arguments: &ActionArguments<'_>, state: &AdminState, who: &str)
     }
     for group in &led {
         if !cluster.request_lead_transfer(group.name.clone()) {
-            return refuse(PageStatus::Conflict, "too many groups wait to be given away");
+            return refuse(
+                PageStatus::Conflict,
+                "too many groups are already waiting to move to another node",
+            );
         }
         log_action(state, who, "another node to take the lead", &group.name);
     }
     let count = led.len();
-    Ok((PageStatus::Accepted, format!("{count} of its groups are given to other nodes")))
+    Ok((PageStatus::Accepted, format!("{count} of its groups are moving to other nodes")))
 }
 
 /// Acknowledges the losses of the named group, which may be gone by now, or else all.
@@ -472,6 +479,7 @@ fn acknowledge(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -
         0 => return Ok((PageStatus::Ok, "there is no loss to acknowledge".to_owned())),
         count => format!("acknowledged {} of losses", counted(count as u64, "period")),
     };
+    state.dismiss_losses();
     state.log.info(&format!("{who} has {message}"));
     Ok((PageStatus::Ok, message))
 }
@@ -563,7 +571,7 @@ fn skip_queued(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -
     let scope = match arguments.all.as_deref() {
         None => SkipScope::First,
         Some(b"true") => SkipScope::All,
-        Some(_) => return refuse(PageStatus::BadRequest, "say all=true, or leave it out"),
+        Some(_) => return refuse(PageStatus::BadRequest, "all can only be true"),
     };
     let upstreams = state.upstreams.load_full();
     let names: Vec<&str> = upstreams.queues.iter().map(|it| it.endpoint.as_str()).collect();
@@ -574,7 +582,10 @@ fn skip_queued(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -
         (Some(name), all) => all.iter().find(|it| it.endpoint.as_bytes() == &**name),
     };
     let Some(EndpointQueue { endpoint, queue, .. }) = queue else {
-        let why = format!("which endpoint? these have a queue: {}", names.join(", "));
+        let why = format!(
+            "name an endpoint with --endpoint (endpoint=). These have a queue: {}",
+            names.join(", ")
+        );
         return refuse(PageStatus::BadRequest, why);
     };
     let source = arguments.source.as_deref().map(|source| lossy_text(source).into_owned());

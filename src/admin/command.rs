@@ -5,18 +5,28 @@ use crate::election::source::GroupName;
 
 /// Returns the command line for an action on a group.
 pub fn ctl_command(action: &str, GroupName { tenant, group }: &GroupName) -> String {
-    let tenant = (!tenant.is_empty()).then(|| format!(" --tenant {}", shell_word(tenant)));
-    format!("highlander ctl {action} --group {}{}", shell_word(group), tenant.unwrap_or_default())
+    let tenant =
+        (!tenant.is_empty()).then(|| format!(" --tenant {}", shell_word(&lossy_text(tenant))));
+    format!(
+        "highlander ctl {action} --group {}{}",
+        shell_word(&lossy_text(group)),
+        tenant.unwrap_or_default()
+    )
 }
 
 /// Quotes a name for a shell. Senders choose the names, and operators paste the command.
-fn shell_word(name: &[u8]) -> String {
+pub fn shell_word(name: &str) -> String {
+    if !name.is_empty()
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.,:/+".contains(it))
+    {
+        return name.into();
+    }
     // In fish a backslash escapes even within single quotes.
     let quoted = |sign: char| match sign {
         '\'' | '\\' => format!("'\\{sign}'"),
         _ => sign.into(),
     };
-    format!("'{}'", lossy_text(name).chars().map(quoted).collect::<String>())
+    format!("'{}'", name.chars().map(quoted).collect::<String>())
 }
 
 #[cfg(test)]

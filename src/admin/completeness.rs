@@ -5,17 +5,21 @@ use crate::admin::document;
 use crate::admin::state::{describe_group, source_name};
 use crate::base::time::UnixMillis;
 use crate::election::group_state::GroupState;
+use crate::incidents::finding;
+use crate::incidents::kind::Kind;
+use crate::incidents::loss_list::{Loss, LossCause};
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::reports::survey::{ProblemTarget, TargetCount, TargetProblem};
 use crate::ledger::reports::timeline::{Activity, CELL, CELLS, Row, Timeline, cell_of};
 use crate::runtime::log::local_time;
-use crate::upstream::loss_list::{Loss, LossCause};
 
 /// Placeholder for a target whose `up` series has not arrived since the problem was noticed.
-pub const UNNAMED_TARGET: &str = "a target that is named with its next scrape";
+pub const UNNAMED_TARGET: &str = "a target whose name is known after its next scrape";
 
 /// Targets that another replica has, but one source lacks or scrapes only intermittently.
 struct Finding<'s> {
+    /// The replica that lacks them.
+    source: String,
     text: String,
     /// The most affected targets, as examples.
     worst: Vec<&'s ProblemTarget>,
@@ -50,6 +54,7 @@ fn findings<'s>(seat: &GroupState, ledger: &'s LedgerStatus) -> Vec<Finding<'s>>
             };
             let text = format!("{holders} {} that '{own}' lacks", targets(unreachable + absent));
             all.push(Finding {
+                source: own.clone(),
                 text,
                 is_fault: *unreachable > 0 || !lacks_too(&worst[0]),
                 worst: lacked,
@@ -57,7 +62,7 @@ fn findings<'s>(seat: &GroupState, ledger: &'s LedgerStatus) -> Vec<Finding<'s>>
         }
         if *unsteady > 0 {
             let text = format!("standbys keep filling in for '{own}' at {}", targets(*unsteady));
-            all.push(Finding { text, worst: now_and_then, is_fault: true });
+            all.push(Finding { source: own, text, worst: now_and_then, is_fault: true });
         }
     }
     all
@@ -73,16 +78,18 @@ fn reason(lack: TargetProblem) -> &'static str {
 }
 
 /// Returns a fault message for each source that lacks targets, or keeps missing their scrapes.
-pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
+pub fn faults(seat: &GroupState, ledger: &LedgerStatus) -> Vec<finding::Finding> {
     let target = |it: &&ProblemTarget| {
         let (name, since) =
             (it.name.as_deref().unwrap_or(UNNAMED_TARGET), local_time(UnixMillis(it.since)));
         format!("{name}, {} since {since}", reason(it.lack))
     };
-    let sentence = |Finding { text, worst, .. }| {
+    let sentence = |Finding { source, text, worst, .. }| {
         let named: Vec<String> = worst.iter().take(2).map(target).collect();
         let colon = if named.is_empty() { "" } else { ": " };
-        format!("in {}, {text}{colon}{}", describe_group(&seat.name), named.join("; "))
+        let text = format!("in {}, {text}{colon}{}", describe_group(&seat.name), named.join("; "));
+        let is_unsteady = worst.iter().all(|it| it.lack == TargetProblem::Unsteady);
+        Kind::LackingTargets.found(text).of("replica", &source).aspect(is_unsteady)
     };
     findings(seat, ledger).into_iter().filter(|it| it.is_fault).map(sentence).collect()
 }

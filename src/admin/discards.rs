@@ -6,6 +6,8 @@ use crate::base::limits::SCRAPE_INTERVAL_MAX;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
+use crate::incidents::finding::Finding;
+use crate::incidents::kind::Kind;
 
 /// Names the standbys that are taken for replicas, because the promoted source sends such requests too.
 pub fn note(seat: &GroupState, now: Millis) -> Option<String> {
@@ -16,11 +18,11 @@ pub fn note(seat: &GroupState, now: Millis) -> Option<String> {
 }
 
 /// Names the standbys whose discarded requests have no counterpart at all.
-pub fn fault(seat: &GroupState, now: Millis) -> Option<String> {
+pub fn fault(seat: &GroupState, now: Millis) -> Option<Finding> {
     let discarded = describe(seat, now, is_unmatched)?;
-    Some(format!(
-        "{discarded} sends only remote write (give the other requests a highlander_group of their own)"
-    ))
+    let found =
+        Kind::OddReplica.found(format!("{discarded} sends only remote write")).aspect("unread");
+    Some(found.remedy("Give the sender of the other protocol its own highlander_group."))
 }
 
 fn is_unmatched(standby: &SourceState, promoted: &SourceState) -> bool {

@@ -17,6 +17,9 @@ pub struct Status {
     pub ready: bool,
     pub verdict: Option<Mark>,
     pub wrong: Vec<String>,
+    /// The open incidents, the most severe first, and then this node's that have ended.
+    pub incidents: Vec<Incident>,
+    pub health: Health,
     pub notes: Vec<String>,
     pub missing: Missing,
     pub samples: Samples,
@@ -37,6 +40,51 @@ pub struct Status {
 #[serde(default)]
 pub struct Mark {
     pub severity: String,
+    pub text: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Incident {
+    pub kind: String,
+    pub severity: String,
+    pub tenant: Option<String>,
+    pub group: Option<String>,
+    pub name: String,
+    pub title: String,
+    /// The title without the group.
+    pub label: String,
+    pub text: String,
+    pub remedy: String,
+    pub command: Option<String>,
+    pub start: i64,
+    pub end: Option<i64>,
+    pub times: u32,
+    pub node: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// A few of those that are down, and all others if they are few.
+    pub replicas: Vec<Component>,
+    pub replicas_up: u64,
+    pub replicas_down: u64,
+    pub storages: Vec<Component>,
+    pub nodes: Vec<Component>,
+}
+
+/// A replica, a storage or a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Component {
+    pub name: String,
+    pub tenant: String,
+    pub group: String,
+    /// `up`, `down`, `unknown`, or how a storage fails.
+    pub state: String,
+    pub severity: String,
+    pub since: Option<i64>,
     pub text: String,
 }
 
@@ -197,6 +245,8 @@ pub struct Loss {
     pub acknowledged: Option<i64>,
     /// The command that fills the span in, with placeholders for the URLs.
     pub repair: Option<String>,
+    /// Says what the placeholders stand for.
+    pub repair_needs: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

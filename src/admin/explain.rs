@@ -139,7 +139,7 @@ impl SeriesExplainer<'_> {
                     seen.map(|it| format!("'{}' sends it, last {}", it.source, self.ago(it.time)));
                 let reason = match is_led {
                     true => {
-                        "no ledger has it yet; that stays so while a lone source is forwarded unread"
+                        "it is not tracked: a group with only one replica is forwarded without decoding"
                     }
                     false => "another node leads its group, and knows what is stored",
                 };
@@ -166,8 +166,8 @@ impl SeriesExplainer<'_> {
         SeriesFacts { interval_ms, sent, stored, waiting, next, awaited, decisions }: &SeriesFacts,
     ) -> Vec<String> {
         let sends = |it: &SampleFacts| match it.is_marker {
-            true => format!("'{}' has ended it {}", self.name(it.source), self.ago(it.time)),
-            false => format!("'{}' sends it, last {}", self.name(it.source), self.ago(it.time)),
+            true => format!("{} has ended it {}", self.name(it.source), self.ago(it.time)),
+            false => format!("{} sends it, last {}", self.name(it.source), self.ago(it.time)),
         };
         let mut lines: Vec<String> = sent.iter().map(sends).collect();
         lines.push(match interval_ms {
@@ -179,12 +179,12 @@ impl SeriesExplainer<'_> {
         });
         lines.push(stored.map_or("nothing of it is stored yet".into(), |it| {
             let kind = if it.is_marker { "a stale marker" } else { "a sample" };
-            format!("stored last: {kind} of '{}' from {}", self.name(it.source), self.ago(it.time))
+            format!("stored last: {kind} of {} from {}", self.name(it.source), self.ago(it.time))
         }));
         let decision = |(it, reason): &(SampleFacts, Reason)| {
             let kind = if it.is_marker { "a stale marker" } else { "a sample" };
             format!(
-                "{kind} of '{}' from {} {}",
+                "{kind} of {} from {} {}",
                 self.name(it.source),
                 self.ago(it.time),
                 reason.words()
@@ -199,7 +199,7 @@ impl SeriesExplainer<'_> {
         let mut line = next.as_ref().map_or("nothing waits".into(), decision);
         line.extend(awaited.map(|(source, due)| {
             format!(
-                "; it waits for '{}', and is looked at again within {}",
+                ". Highlander waits for {}, and checks again within {}",
                 self.name(source),
                 Millis(due.since(self.state.clock.now()).0.next_multiple_of(1000))
             )
@@ -212,7 +212,7 @@ impl SeriesExplainer<'_> {
     fn name(&self, source: SourceId) -> String {
         let seats = self.state.groups.seats_of(self.group);
         let name = seats.iter().find_map(|seat| seat.source_name(source));
-        name.map_or("a source that is gone".into(), |name| source_name(&name))
+        name.map_or("a former replica".into(), |name| format!("'{}'", source_name(&name)))
     }
 
     /// Formats a timestamp relative to now, as in "5s ago".

@@ -10,6 +10,8 @@ use crate::base::text::counted;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source::SourceId;
+use crate::incidents::finding::Finding;
+use crate::incidents::kind::Kind;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::reports::refused::RefusedSamples;
@@ -22,75 +24,78 @@ pub fn promoted_refusal(
     ledger: &LedgerStatus,
     gap_wait: Millis,
     at: Moment,
-) -> Option<String> {
+) -> Option<Finding> {
     let PromotedFlow { source, refusal, awaited, .. } = ledger.flow_of(seat)?;
     let ((hindrance, since), standby) = ((*refusal)?, describe_standbys(seat, awaited));
-    let (why, end) = match hindrance {
+    let mut command = None;
+    let (why, remedy) = match hindrance {
         Hindrance::Gap => (
-            format!("it was away, and waits for {standby} to fill that gap"),
+            format!("it was away, and waits for {standby} to fill that gap first"),
             format!(
-                "this ends when the gap is filled, or after {gap_wait} without an outage: to end it \
-                 sooner, lower --gap-wait and reload"
+                "No action is needed: this ends when the gap is filled, or after {gap_wait} without an \
+                 outage. To end it sooner, lower --gap-wait and reload."
             ),
         ),
         Hindrance::Refused(_) => (
             match awaited.is_empty() {
-                true => "an endpoint refuses earlier samples of its own".into(),
-                false => format!("an endpoint refuses earlier samples of {standby}"),
+                true => "the storage has not accepted its earlier samples".into(),
+                false => format!("the storage has not accepted earlier samples of {standby}"),
             },
             match ledger.endpoint_health {
                 // In an outage nothing is wrong with the samples, and a skip would only lose them.
-                EndpointHealth::Down => "this ends when the endpoints are back".into(),
-                EndpointHealth::Well | EndpointHealth::RefusesSome => format!(
-                    "this ends when those are stored; if they will never be, give them up with: {}",
-                    ctl_command("skip", &seat.name)
-                ),
+                EndpointHealth::Down => "This ends when the storage is back.".into(),
+                EndpointHealth::Well | EndpointHealth::RefusesSome => {
+                    command = Some(ctl_command("skip", &seat.name));
+                    "If the storage will never accept those samples, give them up with:".into()
+                }
             },
         ),
         Hindrance::Memory => (
             "the group has used its share of --hold-memory".into(),
-            "this ends when its earlier samples are sent, or when you raise --hold-memory".into(),
+            "This ends when its earlier samples are sent, or when you raise --hold-memory.".into(),
         ),
     };
-    let endpoints = match ledger.endpoint_health {
-        EndpointHealth::Well => "the endpoints take what is sent",
-        EndpointHealth::RefusesSome => "the endpoints take all but some held samples",
-        EndpointHealth::Down => {
-            "the latest requests have all failed: see what the endpoints answer"
-        }
+    let storage = match ledger.endpoint_health {
+        EndpointHealth::Well => "The storage is accepting requests",
+        EndpointHealth::RefusesSome => "The storage accepts all but some buffered samples",
+        EndpointHealth::Down => "The latest requests to the storage have all failed",
     };
-    Some(format!(
-        "the promoted {} in {} has been answered 503 since {}, and keeps its data: {why} \
-         ({endpoints}); {end}",
-        describe_source(seat, *source)?,
+    let (subject, since) =
+        (format!("the promoted {}", describe_source(seat, *source)?), at.unix_at(since));
+    let text = format!(
+        "{subject} in {} has been getting 503 since {}, and keeps its data: {why}. {storage}",
         describe_group(&seat.name),
-        local_time(at.unix_at(since))
-    ))
+        local_time(since)
+    );
+    let found = Kind::Refusals.found(text).remedy(remedy);
+    Some(Finding { subject, predicate: "is being held back", command, since: Some(since), ..found })
 }
 
 /// Reports each source of a seat whose acknowledged samples an endpoint refuses while it takes
 /// others.
-pub fn refused_samples(seat: &GroupState, ledger: &LedgerStatus) -> Vec<String> {
-    let sentence = |(source, refused): (&SourceId, &RefusedSamples)| {
+pub fn refused_samples(seat: &GroupState, ledger: &LedgerStatus) -> Vec<Finding> {
+    let finding = |(source, refused): (&SourceId, &RefusedSamples)| {
         let (role, fate) = match refused.is_promoted {
-            true => ("the promoted", "they are retried for good, and block only their own series"),
+            true => {
+                ("the promoted", "They are retried without end, and block only their own series")
+            }
             false => (
                 "standby",
-                "they are given up after --hold-window, or if they hold up the promoted source",
+                "They are given up after --hold-window, or sooner if they hold up the promoted replica",
             ),
         };
         let example = refused.example.as_ref().map(|it| format!(", such as {it}"));
-        Some(format!(
-            "an endpoint takes other requests, but refuses {} of {role} {} in {}{}: {fate}; to \
-             give them up now, run: {}",
-            counted(refused.samples, "held sample"),
+        let mut found = Kind::RefusedSamples.found(format!(
+            "the storage accepts other requests, but refuses {} of {role} {} in {}{}. {fate}",
+            counted(refused.samples, "buffered sample"),
             describe_source(seat, *source)?,
             describe_group(&seat.name),
             example.unwrap_or_default(),
-            ctl_command("skip", &seat.name)
-        ))
+        ));
+        found.remedy += " To give these samples up now, run:";
+        Some(Finding { command: Some(ctl_command("skip", &seat.name)), ..found.aspect(source.0) })
     };
-    ledger.refused.iter().filter_map(sentence).collect()
+    ledger.refused.iter().filter_map(finding).collect()
 }
 
 /// Names a source within a sentence. Returns `None` if it is not in this seat.

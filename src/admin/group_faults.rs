@@ -1,63 +1,57 @@
-//! Messages that describe the faults of one group.
+//! Finds what is wrong with the replicas of one group.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::admin::command::ctl_command;
 use crate::admin::state::{describe_group, source_name};
-use crate::base::limits::HANDOVER_SLOW;
-use crate::base::limits::{SOURCE_MISSED_AFTER, STANDBY_REMEMBERED};
-use crate::base::time::Millis;
+use crate::base::limits::{HANDOVER_SLOW, SOURCE_MISSED_AFTER, STANDBY_REMEMBERED};
+use crate::base::time::{Millis, UnixMillis};
 use crate::election::clock_offset::{ClockBasis, describe_clock_skew};
 use crate::election::group_state::{GroupState, LostGroup};
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source::GroupName;
 use crate::election::source_state::SourceState;
 use crate::election::tenant_hints::Difference;
-use crate::ledger::io::driver::LedgerStatus;
+use crate::incidents::finding::{Finding, Timing};
+use crate::incidents::kind::{Kind, Severity};
+use crate::ledger::io::context::Moment;
 use crate::ledger::io::handovers::HandoverUnderWay;
 use crate::ledger::io::history::HandoverRecord;
 use crate::ledger::state::flow::EndpointHealth;
-use crate::wire::http::reply::Refusal;
-
-/// Explains how to clear a message about sources that were removed on purpose.
-const FORGOTTEN: &str = "(start it again; what is to stay away is forgotten after a day, or when this \
-                         node restarts)";
+use crate::runtime::log::local_time;
 
 /// Reports that none of the group's sources pushes any more. Only the leader sees all of them.
-pub fn nothing_promoted(group: &GroupState, now: Millis) -> Option<String> {
+pub fn nothing_promoted(group: &GroupState, at: Moment) -> Option<Finding> {
     let view = **group.view();
     if view.role != NodeRole::Leader || view.promoted.is_some() {
         return None;
     }
-    let sources = group.sources();
-    let heard = sources.all.iter().map(|source| source.presence());
-    let heard = heard.filter(|presence| presence.last_heard != Millis(0));
-    let silence = heard.map(|presence| presence.silence(now)).min();
-    let silence = silence.or(group.silence().map(|it| now.since(it.since)))?;
-    (silence >= SOURCE_MISSED_AFTER).then(|| {
-        let (place, silence) = (describe_group(&group.name), rounded(silence));
-        let remedy = group.silence().map(|_| retire_advice(&group.name)).unwrap_or_default();
-        format!(
-            "nothing is promoted in {place}: none of its sources has pushed for {silence}{remedy}"
-        )
-    })
+    let heard = group.sources().all.iter().map(|source| source.presence().last_heard).max();
+    let since = heard.filter(|it| *it != Millis(0)).or(group.silence().map(|it| it.since))?;
+    let (place, since) = (describe_group(&group.name), at.unix_at(since));
+    let text = format!("no replica in {place} has sent anything since {}", local_time(since));
+    let found = silent(text, group.silence().map(|_| &group.name));
+    Some(Finding { since: Some(since), ..found.fault_after(SOURCE_MISSED_AFTER) })
 }
 
 /// Reports that a group has been forgotten because none of its sources pushes any more.
-pub fn lost_group(LostGroup { name, sources }: &LostGroup, now: Millis) -> Option<String> {
-    (now.since(sources.since) < STANDBY_REMEMBERED).then(|| {
-        let (place, remedy) = (describe_group(name), retire_advice(name));
-        let sources = match sources.names.is_empty() {
-            true => "its sources".into(),
-            false => describe_sources(sources.names.clone()),
-        };
-        format!("nothing is promoted in {place}: {sources} are not heard any more{remedy}")
+pub fn lost_group(LostGroup { name, sources }: &LostGroup, at: Moment) -> Option<Finding> {
+    (at.now.since(sources.since) < STANDBY_REMEMBERED).then(|| {
+        let mut text = format!("no replica in {} sends anything", describe_group(name));
+        if !sources.names.is_empty() {
+            text += &format!(". It had {}", describe_sources(sources.names.clone()));
+        }
+        silent(text, Some(name)).in_group(Some(name.labels()))
     })
 }
 
-fn retire_advice(group: &GroupName) -> String {
-    format!("; if it is gone for good, run: {}", ctl_command("retire", group))
+/// `retirable` is the group, if an operator can retire it.
+fn silent(text: String, retirable: Option<&GroupName>) -> Finding {
+    let mut found = Kind::NothingPromoted.found(text);
+    found.remedy.extend(retirable.map(|_| " If you removed them on purpose, run:"));
+    let command = retirable.map(|it| ctl_command("retire", it));
+    Finding { severity: Severity::Missing, command, ..found }
 }
 
 /// Reports an unusually slow hand-over, and what it is waiting for.
@@ -66,118 +60,121 @@ pub fn slow_handover(
     under_way: Option<HandoverUnderWay>,
     health: EndpointHealth,
     now: Millis,
-) -> Option<String> {
+) -> Option<Finding> {
     let HandoverUnderWay { from, to, began, .. } =
         under_way.filter(|it| now.since(it.began) >= HANDOVER_SLOW)?;
-    let waits_for = match health {
-        EndpointHealth::Down => {
-            "an endpoint that does not take what was held: see what that answers (the sources keep \
-             their data)"
-        }
-        EndpointHealth::RefusesSome => {
-            "held samples that an endpoint refuses while it takes others (only their series wait)"
-        }
-        EndpointHealth::Well => "the held samples to be sent, which the endpoints are taking",
+    let (why, remedy) = match health {
+        EndpointHealth::Down => (
+            "the storage does not accept the buffered samples",
+            "This ends when the storage is back. Prometheus keeps its data meanwhile.",
+        ),
+        EndpointHealth::RefusesSome => (
+            "the storage refuses some of the buffered samples",
+            "Read the storage's error message. Only the series of those samples wait.",
+        ),
+        EndpointHealth::Well => (
+            "the buffered samples are still being sent",
+            "No action is needed: the storage is accepting them.",
+        ),
     };
     let seat = |name: &str| if name == "-" { "nobody".into() } else { format!("'{name}'") };
-    Some(format!(
-        "the hand-over from {} to {} in {} has not ended after {}: it waits for {waits_for}",
+    let text = format!(
+        "the failover from {} to {} in {} has not finished after {}: {why}",
         seat(&from),
         seat(&to),
         describe_group(&group.name),
         rounded(now.since(began))
-    ))
+    );
+    Some(Kind::SlowHandover.found(text).remedy(remedy))
 }
 
-/// Reports the sources that get 503, grouped by reason. The ledger's refusals of the promoted source
-/// have their own message, in `admin/flow.rs`.
-pub fn refusals(group: &GroupState, ledger: &LedgerStatus, now: Millis) -> Vec<String> {
-    let hindered = ledger.flow_of(group).filter(|it| it.refusal.is_some()).map(|it| it.source);
-    let mut refused: Vec<(Refusal, Vec<String>)> = Vec::new();
-    for source in &group.sources().all {
-        let mut reasons = source.refusals.reportable_reasons(now);
-        reasons.retain(|it| {
-            hindered != Some(source.id)
-                || !matches!(it, Refusal::Behind | Refusal::Ahead | Refusal::HoldFull)
-        });
-        for reason in reasons {
-            let name = source_name(&source.name);
-            match refused.iter_mut().find(|(known, _)| *known == reason) {
-                Some((_, names)) => names.push(name),
-                None => refused.push((reason, vec![name])),
+/// Reports the replicas that have stopped pushing. That is a fault only if it leaves the promoted
+/// source without a standby, for longer than a restart takes.
+pub fn replicas_down(group: &GroupState, at: Moment) -> Vec<Finding> {
+    let (view, sources, lost) = (**group.view(), group.sources(), group.lost_standby());
+    let heard = |name: &str| {
+        let named = sources.all.iter().filter(|it| source_name(&it.name) == name);
+        named.map(|it| it.presence().last_heard).max().filter(|it| *it > Millis(0))
+    };
+    let down = |name: &str, since: UnixMillis| {
+        let (place, quoted) = (describe_group(&group.name), name.escape_debug());
+        let text =
+            format!("replica '{quoted}' in {place} has sent nothing since {}", local_time(since));
+        let found = Kind::LostStandby.found(text).of("replica", name);
+        Finding { severity: Severity::Note, since: Some(since), ..found }
+    };
+    let promoted =
+        view.promoted.and_then(|it| group.source_name(it.source)).map(|it| source_name(&it));
+    let mut all = Vec::new();
+    for (name, last_seen) in lost.iter().flat_map(|it| it.names.iter().map(|name| (name, it.since)))
+    {
+        let mut found = down(name, at.unix_at(heard(name).unwrap_or(last_seen)));
+        if let Some(promoted) = promoted.as_ref().filter(|it| *it != name) {
+            found.text +=
+                &format!(". Only '{}' is left, so there is no standby", promoted.escape_debug());
+            if at.now.since(last_seen) >= SOURCE_MISSED_AFTER {
+                found.severity = Severity::Wrong;
             }
         }
+        all.push(found);
     }
-    let place = || describe_group(&group.name);
-    let registered = refused.into_iter().map(|(reason, names)| {
-        let verb = if names.len() == 1 { "is" } else { "are" };
-        format!(
-            "{} in {} {verb} answered {}",
-            describe_sources(names),
-            place(),
-            describe_refusal(reason, ledger.endpoint_health)
-        )
-    });
-    let unregistered = group.refusals.reportable_reasons(now).into_iter();
-    let unregistered = unregistered.map(|reason| {
-        let response = describe_refusal(reason, ledger.endpoint_health);
-        format!("further sources of {} are answered {response}", place())
-    });
-    registered.chain(unregistered).collect()
-}
-
-/// Reports that the group has no standby left to fail over to.
-pub fn lost_standby(group: &GroupState, now: Millis) -> Option<String> {
-    group.view().promoted?;
-    let lost = group.lost_standby()?;
-    let age = now.since(lost.since);
-    (age >= SOURCE_MISSED_AFTER).then(|| {
-        let verb = if lost.names.len() == 1 { "has" } else { "have" };
-        format!(
-            "{} has no standby any more: {} {verb} been gone for {} {FORGOTTEN}",
-            describe_group(&group.name),
-            describe_sources(lost.names.clone()),
-            rounded(age)
-        )
-    })
+    // An unnamed source that has restarted is known under its new address.
+    let live = Vec::from_iter(sources.all.iter().filter(|it| !it.is_lost(at.now)));
+    for source in
+        sources.all.iter().filter(|it| view.role == NodeRole::Leader && it.is_lost(at.now))
+    {
+        let name = source_name(&source.name);
+        let is_replaced = |since: Millis| {
+            live.iter().any(|it| it.live_since() > Some(since) || source_name(&it.name) == name)
+        };
+        let is_missed = |it: &Millis| at.now.since(*it) >= SOURCE_MISSED_AFTER && !is_replaced(*it);
+        let since = heard(&name).filter(|it| live.len() > 1 && is_missed(it));
+        all.extend(since.map(|it| down(&name, at.unix_at(it))));
+    }
+    all
 }
 
 /// Reports that the promoted source is flapping, and suggests a remedy.
-pub fn flapping_seat_fault(group: &GroupState, now: Millis) -> Option<String> {
+pub fn flapping_seat(group: &GroupState, now: Millis) -> Option<Finding> {
     let flapping = group.seat_history().flapping(now)?;
     let (place, is_one) = (describe_group(&group.name), flapping.sources.len() == 1);
     let sources = describe_sources(flapping.sources);
-    let what = match is_one {
-        true => format!("{sources} in {place} is lost and comes back again and again"),
-        false => format!("the seat of {place} changes again and again between {sources}"),
+    let text = match is_one {
+        true => format!("{sources} in {place} goes down and comes back again and again"),
+        false => format!("Highlander fails over again and again between {sources} in {place}"),
     };
     let has = |cause| flapping.causes.contains(&cause);
     let remedy = match (has(Cause::Lag), has(Cause::Weight)) {
-        (true, _) => "they fall behind in turn: raise --max-lag, or see what slows them down",
+        (true, _) => "They fall behind in turn. Find out what slows them down, or raise --max-lag.",
         (false, true) => {
-            "one of them restarts, or is silent for too long: raise --health-expiry, keep the \
-             connections of proxies in front alive, or give both the same weight"
+            "Check whether one of them keeps restarting. If it only pauses, raise --health-expiry, \
+             or give both the same weight."
         }
         (false, false) => {
-            "it restarts, or is silent for too long: raise --health-expiry, or keep the connections \
-             of proxies in front alive"
+            "Check for restarts. If there are none, raise --health-expiry, or turn on keep-alive in \
+             any proxy in front of Highlander."
         }
     };
-    Some(format!("{what} ({remedy})"))
+    Some(Kind::FlappingSeat.found(text).remedy(remedy))
 }
 
 /// Reports that the two sources of the last hand-over are not replicas of each other.
-pub fn non_replica_sources_fault(group: &GroupState, last: &HandoverRecord) -> Option<String> {
+pub fn no_replicas(group: &GroupState, last: &HandoverRecord) -> Option<Finding> {
     let is_led = group.view().role == NodeRole::Leader;
-    let mismatch = last.mismatch().filter(|_| is_led)?;
-    Some(format!("in {} {mismatch}", describe_group(&group.name)))
+    (is_led && last.cost.has_common_series == Some(false)).then(|| {
+        let (HandoverRecord { from, to, .. }, place) = (last, describe_group(&group.name));
+        Kind::NoCommonSeries
+            .found(format!("senders '{from}' and '{to}' in {place} have no series in common"))
+    })
 }
 
 /// Reports differences between the series of the group's replicas.
-pub fn replica_mismatch_faults(group: &GroupState) -> Vec<String> {
-    let is_led = group.view().role == NodeRole::Leader;
-    let notes = group.replica_notes();
-    notes.iter().filter(|it| is_led && it.is_fault).map(ToString::to_string).collect()
+pub fn replica_mismatches(group: &GroupState) -> Vec<Finding> {
+    let (is_led, notes) = (group.view().role == NodeRole::Leader, group.replica_notes());
+    let faults = notes.iter().filter(|it| is_led && it.is_fault).enumerate();
+    faults
+        .map(|(place, it)| Kind::OddReplica.found(&it.text).remedy(&it.remedy).aspect(place))
+        .collect()
 }
 
 /// Describes the limits that apply to the group, and are no faults.
@@ -190,11 +187,11 @@ pub fn notes(group: &GroupState) -> Option<String> {
 /// Reports standbys whose credentials differ from the promoted source's, in a header that
 /// `is_passed_on` to an endpoint. Named groups are exempt: the name declares their sources to be
 /// replicas.
-pub fn credential_mismatch_fault(
+pub fn other_credentials(
     group: &GroupState,
     is_passed_on: impl Fn(&str) -> bool,
     now: Millis,
-) -> Option<String> {
+) -> Option<Finding> {
     let view = **group.view();
     let is_named = !group.parent_group.as_ref().unwrap_or(&group.name).group.is_empty();
     let promoted = view.promoted.filter(|_| view.role == NodeRole::Leader && !is_named)?;
@@ -215,25 +212,28 @@ pub fn credential_mismatch_fault(
         }
     }
     (!names.is_empty()).then(|| {
-        format!(
-            "in {} the credentials of standby {} differ from those of the promoted {}, and only \
-             that one is stored (if they are different tenants, set --tenant-headers {}; if they \
-             are replicas, give them the same highlander_group)",
+        let text = format!(
+            "in {} the credentials of standby {} differ from those of the promoted {}, and only the \
+             promoted one is stored",
             describe_group(&group.name),
             describe_sources(names),
             describe_sources(vec![source_name(&promoted.name)]),
+        );
+        Kind::OtherCredentials.found(text).remedy(format!(
+            "If they are different tenants, set --tenant-headers {}. If they are replicas, give them \
+             the same highlander_group.",
             Vec::from_iter(headers).join(",")
-        )
+        ))
     })
 }
 
 /// Reports sources whose URLs differ in a part that reaches an endpoint. In a named group only the
 /// path and known database parameters count: the name declares its sources to be replicas.
-pub fn destination_mismatch_fault(
+pub fn other_destination(
     group: &GroupState,
     is_path_passed_on: bool,
     now: Millis,
-) -> Option<String> {
+) -> Option<Finding> {
     let is_named = !group.parent_group.as_ref().unwrap_or(&group.name).group.is_empty();
     let sources = group.sources();
     let live =
@@ -259,38 +259,40 @@ pub fn destination_mismatch_fault(
         }
     }
     (!parts.is_empty()).then(|| {
-        format!(
-            "in {} the URLs of {} differ in {}, and a series that they have in common is stored for only one of \
-             them (if these choose a database or a workspace, give each a highlander_group of its own; if they are \
-             replicas, give them the same URL, or the same highlander_group where a parameter only names the sender)",
+        Kind::OtherDestination.found(format!(
+            "in {} the URLs of {} differ in {}, but a series that both send is stored only once",
             describe_group(&group.name),
             describe_sources(names),
             Vec::from_iter(parts).join(" and ")
-        )
+        ))
     })
 }
 
 /// Names the source whose clock is furthest off, and how many others there are.
-pub fn clock_skew_fault(group: &GroupState) -> Option<String> {
-    let sources = group.sources();
+pub fn clock_off(group: &GroupState) -> Option<Finding> {
     let of = |source: &Arc<SourceState>| {
-        // Rulers evaluate the past on purpose: vmalert by 30 s. Only an `up` shows a slow clock.
-        let is_known = |ms: &i64| *ms > 0 || source.clock_basis() == ClockBasis::Up;
-        let offset_ms = source.clock_offset_ms().filter(is_known)?;
-        Some((offset_ms.unsigned_abs(), describe_clock_skew(offset_ms)?, source_name(&source.name)))
+        // Rulers evaluate the past on purpose: vmalert by 30 s. Only an `up` shows a slow clock, and
+        // only while its sender has no backlog.
+        let is_fresh = source.clock_basis() == ClockBasis::Up && !source.presence().refused;
+        let offset_ms = source.clock_offset_ms().filter(|ms| *ms > 0 || is_fresh)?;
+        Some((
+            offset_ms.unsigned_abs(),
+            offset_ms,
+            describe_clock_skew(offset_ms)?,
+            source_name(&source.name),
+        ))
     };
-    let mut wrong: Vec<_> = sources.all.iter().filter_map(of).collect();
+    let mut wrong: Vec<_> = group.sources().all.iter().filter_map(of).collect();
     wrong.sort();
-    let (_, fault, source) = wrong.pop()?;
-    let others = match wrong.len() {
-        0 => String::new(),
-        more => format!("; further clocks that are off: {more}"),
-    };
-    let source = source.escape_debug();
-    Some(format!(
-        "the clock of source '{source}' in {} {fault}{others}",
-        describe_group(&group.name)
-    ))
+    let (_, offset_ms, fault, name) = wrong.pop()?;
+    let (place, quoted) = (describe_group(&group.name), name.escape_debug());
+    let mut text = format!("the clock of replica '{quoted}' in {place} {fault}");
+    text.extend(
+        (!wrong.is_empty()).then(|| format!(". Further clocks that are off: {}", wrong.len())),
+    );
+    let after = if offset_ms < 0 { SOURCE_MISSED_AFTER } else { Millis(0) };
+    let subject = format!("the clock of replica '{quoted}'");
+    Some(Finding { subject, timing: Timing::Suspicion { after }, ..Kind::ClockOff.found(text) })
 }
 
 /// Names some sources within a sentence: the first two, and the number of the others.
@@ -300,89 +302,13 @@ pub fn describe_sources(mut names: Vec<String>) -> String {
     names.dedup();
     let quoted = |name: &String| format!("'{}'", name.escape_debug());
     match &names[..] {
-        [] => "no source".into(),
-        [one] => format!("source {}", quoted(one)),
-        [one, other] => format!("sources {} and {}", quoted(one), quoted(other)),
+        [] => "no replica".into(),
+        [one] => format!("replica {}", quoted(one)),
+        [one, other] => format!("replicas {} and {}", quoted(one), quoted(other)),
         [one, other, more @ ..] => {
             let more = more.len();
-            format!("sources {}, {} and {more} more", quoted(one), quoted(other))
+            format!("replicas {}, {} and {more} more", quoted(one), quoted(other))
         }
-    }
-}
-
-/// Describes a refusal's status and reason as the sender sees them, with a remedy if there is one.
-pub fn describe_refusal(refusal: Refusal, health: EndpointHealth) -> String {
-    let (status, why) = refusal.status();
-    match remedy(refusal, health) {
-        Some(remedy) => format!("{status}: {why} ({remedy})"),
-        None => format!("{status}: {why}"),
-    }
-}
-
-/// Returns advice for the operator on how to stop this kind of 503, if there is any.
-fn remedy(refusal: Refusal, health: EndpointHealth) -> Option<&'static str> {
-    match refusal {
-        Refusal::HeadTimedOut | Refusal::BodyTimedOut => {
-            Some("check the network, and what stands in front of this node")
-        }
-        Refusal::PasswordChecksBusy => Some("hash the passwords at a lower cost"),
-        Refusal::QueueFull => Some("see what its endpoint answers, or raise max_size of the queue"),
-        Refusal::QueueFailed => Some("check its disk"),
-        Refusal::QueueBusy => Some("give it a faster disk"),
-        Refusal::NoBodyMemory => {
-            Some("let the senders send less at once, as with max_samples_per_send")
-        }
-        Refusal::TooManyGroups => {
-            Some("raise it, or let senders keep their highlander_group at a restart")
-        }
-        Refusal::TooManySources => {
-            Some("raise it, or let senders keep their highlander_source at a restart")
-        }
-        Refusal::TooManyConnections => Some("raise --max-connections"),
-        Refusal::HoldFull => Some("raise --hold-memory, or shorten --hold-window"),
-        Refusal::HoldDirFailed => Some("check its disk, or raise --hold-dir-size"),
-        Refusal::CopiesUnreadable => Some("check the network between the nodes"),
-        Refusal::NoLeader => Some("check the network between the nodes, and their leases"),
-        Refusal::RelayTokenStale => Some("set the clocks of the nodes right"),
-        Refusal::RelayTokenForeign => {
-            Some("give all nodes the same --cluster-key-file and --cluster-name")
-        }
-        Refusal::Overgrown => Some("correct the rules, and reload"),
-        Refusal::RateLimited(_) => Some("raise that limit, or send less"),
-        Refusal::EndpointPauses(_) => Some("see what the endpoints answer"),
-        Refusal::Behind | Refusal::Ahead => Some(match health {
-            EndpointHealth::Down => "see what the endpoints answer",
-            EndpointHealth::RefusesSome => {
-                "an endpoint refuses some held samples, and takes others"
-            }
-            EndpointHealth::Well => {
-                "the endpoints take what is sent: this ends when the other sources have caught up"
-            }
-        }),
-        // These refusals end by themselves.
-        Refusal::PromotionChanged | Refusal::PromotionReserved | Refusal::ShuttingDown => None,
-        // These refusals are not 503s.
-        Refusal::Head(_)
-        | Refusal::EndpointTakesVersion1
-        | Refusal::ProxyHeader(_)
-        | Refusal::Body(_)
-        | Refusal::BodyTooLarge
-        | Refusal::Unauthorized
-        | Refusal::NameTooLong
-        | Refusal::RemoteWriteOnly
-        | Refusal::WritePathOnly
-        | Refusal::NoStorage
-        | Refusal::UnknownWrite
-        | Refusal::QueueTooSmall
-        | Refusal::EndpointUnreachable
-        | Refusal::EndpointUnreadable
-        | Refusal::EndpointTimedOut
-        | Refusal::EndpointRedirects
-        | Refusal::EndpointLacksCredentials
-        | Refusal::BodyMalformed
-        | Refusal::NotLent
-        | Refusal::NotRelabelled
-        | Refusal::NotLeader => None,
     }
 }
 
@@ -401,13 +327,14 @@ fn rounded(span: Millis) -> Millis {
 mod tests {
     use super::*;
     use crate::base::limits::FLAPPING_PROMOTIONS_MIN;
-    use crate::base::time::UnixMillis;
     use crate::election::group_state::GroupRegistry;
     use crate::election::group_view::Event;
     use crate::election::lost_standby::LostStandby;
     use crate::election::seat_history::Promotion;
     use crate::election::source::{GroupName, SourceName, Weight};
     use crate::ledger::io::history::HandoverCost;
+    use crate::wire::remote_write::samples::{self, Reading, Role, RoughValue, Sample, TargetId};
+    use crate::wire::remote_write::series::SeriesId;
 
     fn attach(groups: &GroupRegistry, name: &str) -> (Arc<GroupState>, Arc<SourceState>) {
         let group = GroupName { group: (*b"g").into(), ..GroupName::default() };
@@ -424,16 +351,21 @@ mod tests {
         (group, source)
     }
 
+    fn at(now: u64) -> Moment {
+        Moment { now: Millis(now), unix_now: UnixMillis(now as i64) }
+    }
+
     #[test]
-    fn a_group_without_a_source_is_named_when_that_is_no_restart() {
+    fn a_group_without_a_source_is_named_with_its_last_request() {
         let (group, source) = promoted();
-        assert_eq!(nothing_promoted(&group, Millis(900_000)), None);
+        assert_eq!(nothing_promoted(&group, at(900_000)), None);
         let lost =
             Event::SilenceChecked { at: source.id, lost_after: Millis(5000), successor: None };
         group.on_event(lost, Millis(5000)).expect("it is lost");
-        assert_eq!(nothing_promoted(&group, Millis(30_999)), None);
-        let text = "nothing is promoted in group 'g': none of its sources has pushed for 30s";
-        assert_eq!(nothing_promoted(&group, Millis(31_000)).as_deref(), Some(text));
+        let found = nothing_promoted(&group, at(6000)).expect("nobody pushes");
+        assert!(found.text.starts_with("no replica in group 'g' has sent anything since"));
+        let timing = Timing::State { grace: SOURCE_MISSED_AFTER };
+        assert_eq!((found.since, found.timing), (Some(UnixMillis(1000)), timing));
     }
 
     #[test]
@@ -441,62 +373,55 @@ mod tests {
         let (group, _) = promoted();
         let (from, to, began) = ("a".to_owned(), "b".to_owned(), Millis(1000));
         let under_way = HandoverUnderWay { seat: group.id, from, to, began };
-        let fault_for =
-            |health, now| slow_handover(&group, Some(under_way.clone()), health, Millis(now));
-        assert_eq!(fault_for(EndpointHealth::Down, 15_999), None);
-        let text = "the hand-over from 'a' to 'b' in group 'g' has not ended after 20s: it waits for \
-                    an endpoint that does not take what was held: see what that answers (the \
-                    sources keep their data)";
-        assert_eq!(fault_for(EndpointHealth::Down, 29_000).as_deref(), Some(text));
+        let text_for = |health, now| {
+            slow_handover(&group, Some(under_way.clone()), health, Millis(now)).map(|it| it.text)
+        };
+        assert_eq!(text_for(EndpointHealth::Down, 15_999), None);
+        let text = "the failover from 'a' to 'b' in group 'g' has not finished after 20s: the \
+                    storage does not accept the buffered samples";
+        assert_eq!(text_for(EndpointHealth::Down, 29_000).as_deref(), Some(text));
         for health in [EndpointHealth::Well, EndpointHealth::RefusesSome] {
-            assert!(fault_for(health, 29_000).is_some_and(|text| !text.contains("does not take")));
+            assert!(text_for(health, 29_000).is_some_and(|text| !text.contains("does not accept")));
         }
         assert_eq!(slow_handover(&group, None, EndpointHealth::Down, Millis(29_000)), None);
     }
 
     #[test]
-    fn only_a_storage_that_is_down_is_blamed_for_a_source_that_is_ahead() {
-        let healths = [EndpointHealth::Well, EndpointHealth::RefusesSome, EndpointHealth::Down];
-        let is_blamed =
-            |it| describe_refusal(Refusal::Ahead, it).contains("see what the endpoints");
-        assert_eq!(healths.map(is_blamed), [false, false, true]);
-    }
-
-    #[test]
-    fn a_lost_standby_is_named_when_that_is_no_restart() {
+    fn a_lost_standby_is_a_note_at_once_and_a_fault_when_that_is_no_restart() {
         let (group, _) = promoted();
-        assert_eq!(lost_standby(&group, Millis(900_000)), None, "it never had one");
+        assert_eq!(replicas_down(&group, at(900_000)), [], "it never had one");
         group.set_lost_standby(Some(LostStandby { names: vec!["b".into()], since: Millis(1000) }));
-        assert_eq!(lost_standby(&group, Millis(30_999)), None);
-        let begin = "group 'g' has no standby any more: source 'b' has been gone for 2m0s (start it \
-                     again;";
-        assert!(lost_standby(&group, Millis(179_000)).is_some_and(|text| text.starts_with(begin)));
+        let [early, late] = [30_999, 31_000].map(|now| replicas_down(&group, at(now)).remove(0));
+        assert_eq!([early.severity, late.severity], [Severity::Note, Severity::Wrong]);
+        assert!(
+            late.key.name == "b" && late.text.ends_with("Only 'a' is left, so there is no standby")
+        );
         let names = vec!["a".into(), "b".into()];
         let sources = Arc::new(LostStandby { names, since: Millis(1000) });
         let lost = LostGroup { name: group.name.clone(), sources };
-        let begin = "nothing is promoted in group 'g': sources 'a' and 'b' are not heard any more";
+        let text = "no replica in group 'g' sends anything. It had replicas 'a' and 'b'";
         let day = STANDBY_REMEMBERED.0;
-        assert!(lost_group(&lost, Millis(day)).is_some_and(|text| text.starts_with(begin)));
-        assert_eq!(lost_group(&lost, Millis(day + 1000)), None);
+        assert!(lost_group(&lost, at(day)).is_some_and(|it| it.text == text));
+        assert_eq!(lost_group(&lost, at(day + 1000)), None);
     }
 
     #[test]
     fn a_restless_seat_is_named_with_what_would_end_that() {
         let (group, _) = promoted();
-        for (sources, cause, begin, remedy) in [
-            (["a", "b"], Cause::Weight, "the seat of group 'g' changes again and again", "weight"),
-            (["a", "b"], Cause::Lag, "the seat of group 'g' changes again and again", "--max-lag"),
-            (["a", "a"], Cause::Empty, "source 'a' in group 'g' is lost and", "--health-expiry"),
+        for (sources, cause, part, remedy) in [
+            (["a", "b"], Cause::Weight, "again between replicas 'a' and 'b'", "weight"),
+            (["a", "b"], Cause::Lag, "again between replicas 'a' and 'b'", "--max-lag"),
+            (["a", "a"], Cause::Empty, "replica 'a' in group 'g' goes down", "--health-expiry"),
         ] {
             let mut history = group.seat_history().as_ref().clone();
             for number in 0..FLAPPING_PROMOTIONS_MIN {
-                assert!(number == 0 || flapping_seat_fault(&group, Millis(0)).is_none());
+                assert!(number == 0 || flapping_seat(&group, Millis(0)).is_none());
                 let (source, at) = (sources[number % 2].into(), Millis(1000 * number as u64));
                 history = history.with(Promotion { source, at, cause: Some(cause) });
             }
             group.set_seat_history(history);
-            let text = flapping_seat_fault(&group, Millis(6000)).expect("it is restless");
-            assert!(text.starts_with(begin) && text.contains(remedy), "{text}");
+            let found = flapping_seat(&group, Millis(6000)).expect("it is restless");
+            assert!(found.text.contains(part) && found.remedy.contains(remedy), "{found:?}");
             group.set_seat_history(Default::default());
         }
     }
@@ -504,7 +429,7 @@ mod tests {
     #[test]
     fn sources_without_a_common_series_are_named_until_another_hand_over_has_one() {
         let (group, _) = promoted();
-        let fault_for = |has_common_series| {
+        let text_for = |has_common_series| {
             let record = HandoverRecord {
                 group: group.name.clone(),
                 from: "a".into(),
@@ -513,55 +438,40 @@ mod tests {
                 at: UnixMillis(0),
                 cost: HandoverCost { has_common_series, ..HandoverCost::default() },
             };
-            non_replica_sources_fault(&group, &record)
+            no_replicas(&group, &record).map(|it| it.text)
         };
-        assert_eq!((fault_for(None), fault_for(Some(true))), (None, None));
-        let begin = "in group 'g' sources 'a' and 'b' have no series in common";
-        assert!(fault_for(Some(false)).is_some_and(|text| text.starts_with(begin)));
-    }
-
-    #[test]
-    fn sources_that_get_503_are_named_with_the_reason_and_what_to_set() {
-        let groups = GroupRegistry::new(1, 10);
-        let refuse = |names: &[&str], reason| {
-            for name in names {
-                let (_, source) = attach(&groups, name);
-                source.refusals.on_refused(reason, Millis(1000));
-                source.refusals.on_refused(reason, Millis(20_000));
-            }
-            refusals(&attach(&groups, "x").0, &LedgerStatus::default(), Millis(20_000))
-        };
-        assert_eq!(
-            refuse(&["b"], Refusal::HoldFull),
-            ["source 'b' in group 'g' is answered 503: no room to hold what is not delivered yet \
-              (raise --hold-memory, or shorten --hold-window)"]
-        );
-        let texts = refuse(&["a", "d", "c"], Refusal::PromotionChanged);
-        let all = "sources 'a', 'c' and 1 more in group 'g' are answered 503: the promoted source is changing";
-        assert!(texts.len() == 2 && texts[1] == all, "{texts:?}");
-        let (group, _) = attach(&groups, "x");
-        group.refusals.on_refused(Refusal::TooManySources, Millis(30_000));
-        group.refusals.on_refused(Refusal::TooManySources, Millis(50_000));
-        let texts = refusals(&group, &LedgerStatus::default(), Millis(50_000));
-        let begin = "further sources of group 'g' are answered 503: more sources in the group than \
-                     --max-sources (raise it";
-        assert!(texts.len() == 1 && texts[0].starts_with(begin), "{texts:?}");
+        assert_eq!((text_for(None), text_for(Some(true))), (None, None));
+        let text = "senders 'a' and 'b' in group 'g' have no series in common";
+        assert_eq!(text_for(Some(false)).as_deref(), Some(text));
     }
 
     #[test]
     fn clocks_that_are_off_are_reported_with_the_worst_by_name() {
         let groups = GroupRegistry::new(1, 10);
-        let fault_for = |name, offset_ms| {
+        let text_for = |name, offset_ms| {
             let (group, source) = attach(&groups, name);
             source.set_clock_offset_ms(offset_ms);
-            clock_skew_fault(&group)
+            clock_off(&group).map(|it| it.text)
         };
-        assert_eq!((fault_for("a", None), fault_for("b", Some(-3_000))), (None, None));
-        assert_eq!(fault_for("ruler", Some(-32_000)), None);
-        let text = "the clock of source 'c' in group 'g' is 1m1s ahead of ours";
-        assert_eq!(fault_for("c", Some(61_200)).as_deref(), Some(text));
-        let two = Some(format!("{text}; further clocks that are off: 1"));
-        assert_eq!(fault_for("d", Some(7_000)), two);
+        assert_eq!((text_for("a", None), text_for("b", Some(-3_000))), (None, None));
+        assert_eq!(text_for("ruler", Some(-32_000)), None);
+        let text = "the clock of replica 'c' in group 'g' is 1m1s ahead of ours";
+        assert_eq!(text_for("c", Some(61_200)).as_deref(), Some(text));
+        let two = Some(format!("{text}. Further clocks that are off: 1"));
+        assert_eq!(text_for("d", Some(7_000)), two);
+    }
+
+    #[test]
+    fn old_samples_alone_are_only_a_suspicion_of_a_slow_clock() {
+        let (group, source) = promoted();
+        let (series, target, kind) = (SeriesId(1), TargetId::NONE, samples::Kind::Value);
+        let (time, value) = (UnixMillis(1_000_000), RoughValue::default());
+        let up = Sample { series, time, target, kind, role: Role::Up, value };
+        let reading = Reading { samples: vec![up], last_up: Some(time), ..Reading::default() };
+        source.on_decoded(0, &reading, time.after(Millis(14_000)));
+        source.on_clock_estimate(Some(-14_000), ClockBasis::Up);
+        let timing = Timing::Suspicion { after: SOURCE_MISSED_AFTER };
+        assert_eq!(clock_off(&group).map(|it| it.timing), Some(timing));
     }
 
     #[test]

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::document;
-use crate::admin::state::describe_group;
+use crate::admin::state::AdminState;
+use crate::admin::{document, repair_offer};
 use crate::base::text::counted;
 use crate::base::time::UnixMillis;
-use crate::election::source::GroupName;
-use crate::upstream::loss_list::{GroupLabels, Loss, LossCause};
+use crate::incidents::finding::{Finding, describe_group};
+use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::loss_list::{GroupLabels, Loss, LossCause};
+use crate::incidents::tracker::QUIET;
+use crate::runtime::log::local_time;
 
 pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -17,20 +20,44 @@ pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
     all
 }
 
-/// Summarizes an ongoing loss. The endpoint's error message and a silence are reported as separate
-/// faults.
-pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
+/// Reports a loss that has grown. A silence is reported by its group.
+pub fn finding(loss: &Loss) -> Option<Finding> {
+    let noted = loss.noted.filter(|_| loss.acknowledged.is_none())?;
     let verb = if loss.samples.saturating_add(loss.requests) == 1 { "was" } else { "were" };
-    let fate = match loss.cause {
-        _ if !loss.is_ongoing(now) => return None,
+    let group = loss.group.as_ref().map(|it| format!(" of {}", describe_group(&it.0, &it.1)));
+    let group = group.unwrap_or_default();
+    let found = |text: String| {
+        let mut found = Kind::SamplesLost.found(text).in_group(loss.group.clone());
+        found.key.name = loss.endpoint.clone().unwrap_or_default();
+        Finding { severity: Severity::Missing, ..found.aspect(loss.cause.name()).happened(noted) }
+    };
+    let (fate, remedy) = match loss.cause {
         LossCause::Silence => return None,
-        LossCause::Undelivered => format!("{verb} delivered by no replica"),
-        LossCause::Late => "came too late to be stored".to_owned(),
-        LossCause::TurnedAway => format!("{verb} turned away: {}", loss.message),
-        LossCause::Refused => {
-            format!("{verb} given up: an endpoint kept refusing a standby's samples")
+        // It is listed when data flows again, so it says nothing about now.
+        LossCause::Undelivered => {
+            let [from, to] = [loss.from, loss.to].map(local_time);
+            let found = found(format!("no replica{group} sent data for {from} to {to}"));
+            let remedy = "If a replica has that time in its own database, run the repair command in the list of losses.";
+            return Some(Finding {
+                severity: Severity::Note,
+                predicate: "are found to be missing",
+                ..found.remedy(remedy)
+            });
         }
-        cause => format!("{verb} {}", cause.name()),
+        LossCause::Rejected => ("rejected", "Fix what the storage's message names."),
+        LossCause::Denied => ("denied", "Check the storage's credentials, tenant and URL."),
+        LossCause::Throttled => {
+            ("dropped at a limit of the storage", "Raise that limit, or send less.")
+        }
+        LossCause::TurnedAway => ("turned away", "Fix what that answer names at the sender."),
+        LossCause::Invalid => ("dropped as invalid", "Fix or drop these series in Prometheus."),
+        LossCause::Late => {
+            ("too late to be stored", "Find out why the standby lags, or raise --hold-window.")
+        }
+        LossCause::Refused => {
+            ("given up", "Drop these series at the standby, or let the storage accept them.")
+        }
+        LossCause::Dropped => ("dropped", "Fix the cause, unless you meant it."),
     };
     let count = match (loss.samples, loss.requests) {
         (0, 0) => "an unknown number of samples".to_owned(),
@@ -40,39 +67,48 @@ pub fn fault(loss: &Loss, now: UnixMillis) -> Option<String> {
             format!("{} and {}", counted(samples, "sample"), counted(requests, "more request"))
         }
     };
-    let group =
-        loss.group.as_ref().map(|it| format!(" of {}", describe_group(&GroupName::of_labels(it))));
-    let endpoint = loss.endpoint.as_ref().map(|name| format!(" for endpoint '{name}'"));
-    Some(format!("{count}{}{} {fate}", group.unwrap_or_default(), endpoint.unwrap_or_default()))
+    let repair = if is_repairable(loss) {
+        " Then run the repair command in the list of losses."
+    } else {
+        ""
+    };
+    Some(
+        found(format!("{count}{group} {verb} {fate}: {}", words(loss)))
+            .remedy(format!("{remedy}{repair}")),
+    )
 }
 
-/// Returns `None` for samples that no storage takes, and while the sources may still deliver them.
-fn repair_command(loss: &Loss) -> Option<String> {
-    // A loss may have the times of its requests, which come after their scrapes.
-    const MARGIN_S: i64 = 120;
-    let [from, to] = [loss.from.0 / 1000 - MARGIN_S, loss.to.0 / 1000 + MARGIN_S];
-    let is_plain =
-        |name: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
-    let tenant = match loss.group.as_ref().map_or("", |it| &it.0) {
-        "" => String::new(),
-        name if is_plain(name) => format!(" --tenant {name}"),
-        _ => " --tenant TENANT".into(),
+/// Returns false for samples that no storage takes, and while the sources may still deliver them.
+fn is_repairable(loss: &Loss) -> bool {
+    loss.noted.is_some() && loss.cause != LossCause::Invalid
+}
+
+fn words(loss: &Loss) -> String {
+    match &loss.endpoint {
+        Some(name) => format!("storage '{name}' {}", loss.message),
+        None => loss.message.clone(),
+    }
+}
+
+/// Returns whether a loss is the one that an open incident, of any node, is about.
+pub fn is_present(loss: &Loss, open: &[document::Incident], now: UnixMillis) -> bool {
+    let is_its = |it: &document::Incident| {
+        it.kind == Kind::SamplesLost.name()
+            && it.severity != Severity::Note.name()
+            && it.tenant.as_ref().zip(it.group.as_ref())
+                == loss.group.as_ref().map(|it| (&it.0, &it.1))
+            && it.name == loss.endpoint.as_deref().unwrap_or_default()
+            && loss.noted >= Some(UnixMillis(it.start).before(QUIET))
     };
-    (loss.noted.is_some() && loss.cause != LossCause::Invalid).then(|| {
-        format!(
-            "highlander repair --from {from} --to {to}{tenant} --match '{{__name__=~\".+\"}}' \
-             --storage URL --remote URL --replica URL --replica URL"
-        )
-    })
+    // A node of an earlier release names no group in such a fault.
+    let is_fresh = loss.node.is_some() && loss.noted > Some(now.before(QUIET));
+    loss.noted.is_none() || loss.is_ongoing(now) && (is_fresh || open.iter().any(is_its))
 }
 
 /// Renders one entry of the list of losses for the status.
-pub fn json(loss: &Loss, now: UnixMillis) -> document::Loss {
+pub fn json(state: &AdminState, loss: &Loss, present: bool) -> document::Loss {
     let (tenant, group) = loss.group.clone().unzip();
-    let message = match &loss.endpoint {
-        Some(name) => format!("endpoint '{name}' {}", loss.message),
-        None => loss.message.clone(),
-    };
+    let (repair, repair_needs) = is_repairable(loss).then(|| repair_offer::of(state, loss)).unzip();
     document::Loss {
         tenant,
         group,
@@ -80,11 +116,12 @@ pub fn json(loss: &Loss, now: UnixMillis) -> document::Loss {
         endpoint: loss.endpoint.clone(),
         from: loss.from.0,
         to: loss.noted.map(|_| loss.to.0),
-        present: loss.is_ongoing(now),
+        present,
         samples: loss.samples,
         requests: loss.requests,
-        words: message,
-        repair: repair_command(loss),
+        words: words(loss),
+        repair,
+        repair_needs,
         examples: loss.examples.clone(),
         node: loss.node.clone(),
         acknowledged: loss.acknowledged.map(|at| at.0),

@@ -15,9 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::admin::badges::Severity;
-use crate::admin::faults::FaultKind;
-use crate::admin::overview::Overview;
+use crate::admin::overview::verdict_json;
 use crate::admin::state::{
     AdminState, EndpointQueue, GroupsByName, core_tick_age, lossy_text, source_name,
 };
@@ -26,6 +24,8 @@ use crate::election::group_state::GroupState;
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source::SourceName;
 use crate::election::source_state::SourceState;
+use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::verdict::Past;
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::reports::survey::SourceSurvey;
 use crate::ledger::state::counts::SampleCounts;
@@ -82,18 +82,21 @@ pub fn exposition(state: &AdminState) -> String {
 
 /// Exports the verdict, and the number of current faults of each kind.
 fn faults(state: &AdminState, out: &mut Exposition) {
-    let Overview { faults: all, verdict: (severity, _), .. } = Overview::of(state, &[]);
-    let verdict = match severity {
-        Severity::Well | Severity::Note => 0.0,
-        Severity::Wrong => 1.0,
-        Severity::Missing => 2.0,
+    let open = state.open_incidents();
+    let verdict = match Severity::named(&verdict_json(&open, Past::Clean).severity) {
+        Some(Severity::Missing) => 2.0,
+        Some(Severity::Wrong) => 1.0,
+        _ => 0.0,
     };
     let help = "0: all is well. 1: a fault needs attention. 2: samples do not reach the storage.";
     out.single("highlander_verdict", MetricKind::Gauge, help, verdict);
     let help = "Present faults by kind; /status describes each in plain words.";
     let mut family = out.family("highlander_faults", MetricKind::Gauge, help);
-    for kind in FaultKind::ALL {
-        let count = all.iter().filter(|fault| fault.kind == *kind).count();
+    for kind in Kind::ALL {
+        let count = open
+            .iter()
+            .filter(|it| it.kind == kind.name() && (it.is_fault() || kind.makes_unready()))
+            .count();
         family.sample(&[("kind", kind.name().into())], count as f64);
     }
 }

@@ -4,27 +4,32 @@
 //! hangs. It forwards nothing. It starts before the node does: a long start must not fail a liveness probe.
 
 pub mod actions;
-pub mod badges;
 mod command;
 mod completeness;
 mod culprits;
 mod discards;
 pub mod document;
 mod explain;
-pub mod faults;
+mod faults;
 mod flow;
-pub mod group_faults;
+mod group_faults;
+mod health;
+pub mod incidents;
 mod losses;
+mod marks;
 pub mod metrics;
 mod notes;
 mod overview;
 pub mod peers;
+mod refusal_faults;
 pub mod reloads;
+mod repair_offer;
 pub mod report;
 pub mod reporter;
 pub mod state;
 pub mod status;
 pub mod status_page;
+mod storage_faults;
 mod stream;
 mod summary;
 mod waiting;
@@ -43,20 +48,23 @@ use crate::access::rules::ListenerAccess;
 use crate::access::users::Login;
 use crate::base::limits::{
     ADMIN_BODY_BYTES_MAX, ADMIN_CONNECTIONS_MAX, ADMIN_CROWDED_CONNECTIONS, ADMIN_CROWDED_IDLE_MAX,
-    ADMIN_IDLE_MAX, ADMIN_IO_TIMEOUT,
+    ADMIN_IDLE_MAX, ADMIN_IO_TIMEOUT, FAULTS_SHOWN_MAX,
 };
+use crate::base::text::plain;
 use crate::base::time::Millis;
+use crate::incidents::finding::Finding;
 use crate::runtime::clock::unix_now;
 use crate::runtime::log::Log;
+use crate::upstream::endpoint::LogRateLimit;
 use crate::wire::exposition;
 use crate::wire::http::accept::wants_html;
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Framing, Head, Persistence, Version, header_room};
 use crate::wire::http::page::{Page, PageStatus};
 use crate::wire::http::reply::Refusal;
+use crate::wire::http::storage_path::Purpose;
 
 use actions::{Action, ReloadConfig};
-use faults::Fault;
 use state::AdminState;
 use status_page::VARY;
 use stream::AdminStream;
@@ -91,6 +99,7 @@ pub fn start(listener: TcpListener, access: ListenerAccess, log: &Log) -> io::Re
         open_connections: AtomicUsize::new(0),
         is_stopping: AtomicBool::new(false),
         page_lock: Mutex::new(()),
+        misdirected_log_limit: LogRateLimit::default(),
     });
     let serving = server.clone();
     let thread = thread.spawn(move || accept(&listener, &stopped, &serving, &log))?;
@@ -126,6 +135,7 @@ struct AdminServer {
     /// Held while a large page is rendered, so that concurrent requests cost only one page's
     /// memory.
     page_lock: Mutex<()>,
+    misdirected_log_limit: LogRateLimit,
 }
 
 /// The node's state and reload callback, which are available only after startup.
@@ -185,7 +195,7 @@ fn accept(listener: &TcpListener, stopped: &UnixStream, server: &Arc<AdminServer
         });
         if let Err(error) = spawned {
             server.open_connections.fetch_sub(1, Ordering::Relaxed);
-            log.warn(&format!("an admin connection finds no thread: {error}"));
+            log.warn(&format!("can't start a thread for an admin connection: {error}"));
         }
     }
     server.is_stopping.store(true, Ordering::Relaxed);
@@ -236,7 +246,7 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
             return refuse_request(
                 stream,
                 PageStatus::TooLarge,
-                "no request here needs such a body",
+                "the request's body is too large for the admin listener",
             );
         };
         // A client that waits for `100 Continue` gets its answer, and need not send the body.
@@ -383,7 +393,9 @@ fn answer(request: &AdminRequest, server: &AdminServer, who: &Login, from: Socke
         return health_page(&[], "healthy\n");
     }
     match (server.await_node(), Action::of(request.path())) {
-        (None, _) => Page::text(PageStatus::Unavailable, "it is starting, and reads its files\n"),
+        (None, _) => {
+            Page::text(PageStatus::Unavailable, "this node is starting, and is reading its files\n")
+        }
         (Some(node), Some(action)) => answer_action(action, request, node, who, from),
         (Some(node), None) => answer_page(request, server, &node.state),
     }
@@ -398,20 +410,23 @@ fn answer_action(
     from: SocketAddr,
 ) -> Page {
     if !request.is_post {
-        let page = Page::text(PageStatus::NotAllowed, "that is done with POST\n");
+        let page = Page::text(PageStatus::NotAllowed, "use POST for this path\n");
         return Page { allow: Some("POST"), ..page };
     }
     if request.has_body {
-        return Page::text(PageStatus::BadRequest, "say it in the query: a body is not read\n");
+        return Page::text(
+            PageStatus::BadRequest,
+            "put the arguments into the URL's query; the body is not read\n",
+        );
     }
     match (request.origin, who) {
-        (PageOrigin::Foreign, _) => {
-            Page::text(PageStatus::Forbidden, "that is not done for pages of others\n")
-        }
+        (PageOrigin::Foreign, _) => Page::text(
+            PageStatus::Forbidden,
+            "refused: the request comes from another site's page\n",
+        ),
         (PageOrigin::Name, Login::Anonymous) => Page::text(
             PageStatus::Forbidden,
-            "a page that was opened by a name may be anybody's: open it by its address, or have \
-             users in --admin-web-config\n",
+            "commands from a browser need a login when the page is opened by a host name. Open it by its IP address, or add users to --admin-web-config\n",
         ),
         (PageOrigin::None | PageOrigin::Address | PageOrigin::Name, who) => {
             let who = who.describe(from);
@@ -434,10 +449,18 @@ fn answer_page(request: &AdminRequest, server: &AdminServer, state: &AdminState)
         b"/-/healthy" => (&|state| health_page(&state.unhealthy_reasons(), "healthy\n"), false),
         b"/-/ready" => (&ready_page, false),
         b"/" => (&|_| Page::text(PageStatus::Ok, INDEX).with_headers(VARY), false),
+        path if Purpose::of(path).is_some_and(|it| it.0.is_write()) => {
+            let text =
+                "this is Highlander's admin port; send remote write to the port of --listen\n";
+            if server.misdirected_log_limit.allows(state.clock.now()) {
+                state.log.warn("a sender pushes to the admin port, and its data is lost. Point its remote_write URL at the port of --listen.");
+            }
+            return Page::text(PageStatus::NotFound, text);
+        }
         _ => return Page::text(PageStatus::NotFound, "there is no such page\n"),
     };
     if !request.is_get_or_head {
-        let page = Page::text(PageStatus::NotAllowed, "only to be read\n");
+        let page = Page::text(PageStatus::NotAllowed, "use GET for this path\n");
         return Page { allow: Some("GET, HEAD"), ..page };
     }
     // A panic ends the process, so nobody finds the lock poisoned.
@@ -451,14 +474,21 @@ fn ready_page(state: &AdminState) -> Page {
     if !reasons.is_empty() {
         return health_page(&reasons, "");
     }
-    let lines = [vec!["ready".to_owned()], faults::texts(&state.faults())].concat();
+    let lines =
+        [vec!["ready".to_owned()], incidents::fault_lines(&state.open_incidents())].concat();
     Page::text(PageStatus::Ok, &(lines.join("\n") + "\n"))
 }
 
 /// Responds with the text `good` if there are no faults, or else with 503 and a list of them.
-fn health_page(faults: &[Fault], good: &str) -> Page {
+fn health_page(faults: &[Finding], good: &str) -> Page {
     match faults {
         [] => Page::text(PageStatus::Ok, good),
-        faults => Page::text(PageStatus::Unavailable, &(faults::texts(faults).join("\n") + "\n")),
+        faults => {
+            let lines = faults
+                .iter()
+                .take(FAULTS_SHOWN_MAX)
+                .map(|it| plain(&it.line()).into_owned() + "\n");
+            Page::text(PageStatus::Unavailable, &String::from_iter(lines))
+        }
     }
 }

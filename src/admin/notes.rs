@@ -5,8 +5,8 @@ use crate::admin::{discards, group_faults};
 use crate::base::limits::FAULTS_SHOWN_MAX;
 use crate::base::text::{counted, plain};
 use crate::election::source::GroupName;
+use crate::incidents::assumptions::{Assumption, Ground};
 use crate::runtime::log::local_time;
-use crate::upstream::assumptions::{Assumption, Ground};
 
 /// Returns this node's notes, with only the first few of each kind.
 pub fn all(state: &AdminState) -> Vec<String> {
@@ -16,7 +16,7 @@ pub fn all(state: &AdminState) -> Vec<String> {
         first_few(assumptions.iter().map(assumption)),
         first_few(state.upstreams.load().endpoints.iter().filter_map(|it| {
             Some(format!(
-                "endpoint '{}' {}",
+                "storage '{}' {}",
                 it.name,
                 it.history.last_remark.recent(state.clock.now())?
             ))
@@ -34,14 +34,14 @@ fn first_few(mut notes: impl Iterator<Item = String>) -> Vec<String> {
     let mut shown =
         Vec::from_iter(notes.by_ref().take(FAULTS_SHOWN_MAX).map(|it| plain(&it).into_owned()));
     if let more @ 1.. = notes.count() {
-        shown.push(format!("notes like the one before in other places: {more}"));
+        shown.push(format!("and {more} more notes of this kind"));
     }
     shown
 }
 
 fn no_hold_dir(why: &str) -> String {
     format!(
-        "held samples are only in memory, because there is no hold directory ({why}). A restart loses \
+        "buffered samples are only in memory, because there is no hold directory ({why}). A restart loses \
          those that no other node has: the standbys' last seconds, and in a storage outage up to \
          --hold-window of all scrapes. Set --hold-dir to a writable directory, or to none to accept this"
     )
@@ -49,10 +49,10 @@ fn no_hold_dir(why: &str) -> String {
 
 fn assumption(Assumption { group, ground, span, count, .. }: &Assumption) -> String {
     let (unit, why) = match ground {
-        Ground::BeforeLedger => ("sample", "that was before this node's ledger began"),
+        Ground::BeforeLedger => ("sample", "that was before this node began to track the group"),
         Ground::Rejected => (
             "sample",
-            "that was before this node's ledger began, and the storage has rejected them",
+            "that was before this node began to track the group, and the storage has rejected them",
         ),
         Ground::ForeignGroup => (
             "sample",
@@ -61,12 +61,13 @@ fn assumption(Assumption { group, ground, span, count, .. }: &Assumption) -> Str
         Ground::NoRoom => {
             ("request", "a standby's part found no room, and the promoted source's part was stored")
         }
-        Ground::Unreadable => {
-            ("request", "a standby's can't be read, and the promoted source has kept pushing")
-        }
+        Ground::Unreadable => (
+            "request",
+            "a standby's requests can't be decoded, and the promoted replica has kept pushing",
+        ),
         Ground::Untransferred => (
             "request",
-            "the leader has not got them from another node in time, but from their senders perhaps",
+            "another node did not pass them to the leader in time, though their senders may have",
         ),
     };
     let [from, to] = span.map(local_time);

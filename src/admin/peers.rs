@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 use crate::admin::report::Report;
 use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::time::{Millis, UnixMillis};
+use crate::incidents::finding::Finding;
+use crate::incidents::kind::{Kind, Severity};
 use crate::runtime::log::local_time;
 
 /// The interval at which a node sends its status report to the other nodes.
@@ -19,9 +21,12 @@ pub const REPORT_EVERY: Millis = Millis(2_000);
 /// A node that has sent no report for this long runs an earlier release, or is hung.
 const REPORT_TIMEOUT: Millis = Millis(5 * REPORT_EVERY.0);
 /// The keys of a report's lists. At most `ITEMS_MAX` items of each are sent.
-const REPORT_LIST_KEYS: [&str; 3] = ["faults", "targets", "notes"];
+const REPORT_LIST_KEYS: [&str; 5] = ["faults", "targets", "notes", "news", "replicas"];
 /// Limit on the items of each list in a report, such as its faults.
 pub const ITEMS_MAX: usize = 32;
+/// A node that was stopped on purpose is a fault after this: a pod needs less to move to another
+/// machine, with its image and its volume.
+const RESTART_MAX: Millis = Millis(180_000);
 /// Limit on remembered departed nodes; more than any cluster has.
 const DEPARTED_PEERS_MAX: usize = 256;
 
@@ -33,7 +38,16 @@ pub struct Peers {
     members: BTreeMap<SocketAddr, Member>,
     last_peer_joined_at: Millis,
     /// Nodes that have left and have not been replaced, oldest first.
-    gone: Vec<(SocketAddr, Millis, UnixMillis)>,
+    gone: Vec<Departure>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Departure {
+    address: SocketAddr,
+    at: Millis,
+    unix_at: UnixMillis,
+    /// The node has announced its shutdown.
+    is_planned: bool,
 }
 
 /// The parts of one live node's status report that have arrived so far.
@@ -84,25 +98,30 @@ impl Peers {
         // replacement first.
         let are_enough = living.len() + 1 >= self.configured.max(2);
         for (address, member) in self.members.iter().filter(|(it, _)| !living.contains(it)) {
-            let is_replaced = member.report().is_some_and(|it| it.ending)
-                || self.last_peer_joined_at > member.last_report_at;
+            let is_planned = member.report().is_some_and(|it| it.ending);
+            let is_replaced = is_planned || self.last_peer_joined_at > member.last_report_at;
             if self.gone.len() < DEPARTED_PEERS_MAX && !(are_enough && is_replaced) {
-                self.gone.push((*address, now, unix_now));
+                self.gone.push(Departure {
+                    address: *address,
+                    at: now,
+                    unix_at: unix_now,
+                    is_planned,
+                });
             }
         }
         self.members.retain(|address, _| living.contains(address));
         let joined = living.iter().filter(|it| !self.members.contains_key(it));
         let mut joined: Vec<_> = joined.copied().collect();
-        joined.sort_by_key(|address| self.gone.iter().all(|it| it.0 != *address));
+        joined.sort_by_key(|address| self.gone.iter().all(|it| it.address != *address));
         for address in &joined {
             self.last_peer_joined_at = now;
             self.members.insert(*address, Member { last_report_at: now, ..Member::default() });
             // A restarted pod may have a new address, so an unknown node replaces the oldest
             // departed one.
-            let replaced = self.gone.iter().position(|it| it.0 == *address).unwrap_or(0);
+            let replaced = self.gone.iter().position(|it| it.address == *address).unwrap_or(0);
             self.gone.drain(replaced..self.gone.len().min(replaced + 1));
         }
-        self.gone.retain(|(_, since, _)| now.since(*since) < STANDBY_REMEMBERED);
+        self.gone.retain(|it| now.since(it.at) < STANDBY_REMEMBERED);
         !joined.is_empty()
     }
 
@@ -136,19 +155,37 @@ impl Peers {
     }
 
     /// Describes the nodes that have left, or reports that some have never joined.
-    pub fn faults(&self, now: Millis) -> Vec<String> {
-        let gone = |(address, _, since): &(SocketAddr, Millis, UnixMillis)| {
-            format!(
-                "node {address} has been gone since {} (start it again; one that is to stay away is forgotten \
-                 after a day, or when this node restarts)",
-                local_time(*since)
-            )
+    pub fn findings(&self, now: Millis) -> Vec<Finding> {
+        let gone = |Departure { address, at, unix_at, is_planned }: &Departure| {
+            let (since, is_due) = (local_time(*unix_at), now.since(*at) >= RESTART_MAX);
+            let text = match is_planned {
+                true => format!("node {address} was stopped at {since}, and is not back yet"),
+                false => format!("node {address} has not answered since {since}"),
+            };
+            let found = Finding {
+                since: Some(*unix_at),
+                ..Kind::NodeGone.found(text).of("node", &address.to_string())
+            };
+            match *is_planned && !is_due {
+                true => Finding {
+                    severity: Severity::Note,
+                    ..found.remedy("That is normal in a restart.")
+                },
+                false => found,
+            }
         };
         let (there, configured) = (self.members.len() + 1, self.configured);
         match self.gone.is_empty() && there < configured && now >= REPORT_TIMEOUT {
-            true => vec![format!(
-                "the cluster has only {there} of the {configured} nodes that --cluster-connect names"
-            )],
+            true => {
+                let text = format!(
+                    "the cluster has only {there} of the {configured} nodes that --cluster-connect names"
+                );
+                vec![
+                    Kind::NodeGone
+                        .found(text)
+                        .remedy("Start the others, and check the network between the nodes."),
+                ]
+            }
             false => self.gone.iter().map(gone).collect(),
         }
     }
@@ -168,7 +205,7 @@ mod tests {
             REPORT_TIMEOUT,
             UnixMillis(0),
         );
-        peers.faults(REPORT_TIMEOUT).iter().map(|it| it.chars().take(22).collect()).collect()
+        peers.findings(REPORT_TIMEOUT).iter().map(|it| it.text.chars().take(22).collect()).collect()
     }
 
     #[test]
@@ -176,14 +213,27 @@ mod tests {
         let peers = &mut Peers::new(3);
         assert_eq!(with_members(peers, &[1]), ["the cluster has only 2"]);
         assert!(with_members(peers, &[1, 2]).is_empty());
-        assert_eq!(with_members(peers, &[]), ["node 10.0.0.1:1 has be", "node 10.0.0.1:2 has be"]);
-        assert_eq!(with_members(peers, &[2]), ["node 10.0.0.1:1 has be"]);
+        assert_eq!(with_members(peers, &[]), ["node 10.0.0.1:1 has no", "node 10.0.0.1:2 has no"]);
+        assert_eq!(with_members(peers, &[2]), ["node 10.0.0.1:1 has no"]);
         assert!(with_members(peers, &[2, 3]).is_empty());
         with_members(peers, &[2, 3, 4]);
         peers.on_report_piece(node(2), json!({ "head": { "ending": true } }), REPORT_TIMEOUT);
         assert!(with_members(peers, &[3, 4]).is_empty(), "its successor came first");
         peers.on_members(&[3, 4, 5].map(node), REPORT_TIMEOUT.times(2), UnixMillis(0));
         assert!(with_members(peers, &[4, 5]).is_empty(), "an earlier release says no goodbye");
+    }
+
+    #[test]
+    fn a_planned_stop_is_a_fault_only_when_it_takes_longer_than_a_restart() {
+        let peers = &mut Peers::new(2);
+        with_members(peers, &[1]);
+        peers.on_report_piece(node(1), json!({ "head": { "ending": true } }), REPORT_TIMEOUT);
+        with_members(peers, &[]);
+        let severity = |now| peers.findings(now)[0].severity;
+        assert_eq!(
+            [RESTART_MAX, RESTART_MAX.after(REPORT_TIMEOUT)].map(severity),
+            [Severity::Note, Severity::Wrong]
+        );
     }
 
     #[test]

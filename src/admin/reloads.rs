@@ -38,7 +38,9 @@ impl ReloadStatus {
             0 => String::new(),
             more => format!(" ({more} more)"),
         };
-        Some(format!("the configuration that was read again is refused: {first}{more}"))
+        Some(format!(
+            "the last reload failed, so the previous configuration still applies: {first}{more}"
+        ))
     }
 }
 
@@ -51,7 +53,7 @@ mod tests {
         let mut last = ReloadStatus::since(UnixMillis(5));
         assert_eq!(last.fault(), None);
         last.on_refused(vec!["a is bad".into(), "b too".into()]);
-        let expected = "the configuration that was read again is refused: a is bad (1 more)";
+        let expected = "the last reload failed, so the previous configuration still applies: a is bad (1 more)";
         assert_eq!(last.fault().as_deref(), Some(expected));
         assert_eq!((last.taken, last.refused, last.last_applied_at), (0, 1, UnixMillis(5)));
         last.on_applied(UnixMillis(9));

@@ -18,7 +18,7 @@ use crate::base::text::shortened;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::message::REPORT_BYTES_MAX;
-use crate::upstream::loss_list::Loss;
+use crate::incidents::loss_list::Loss;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A request that has been queued for no longer than this is no backlog.
@@ -136,7 +136,7 @@ impl Reporter {
     /// losses are resent in batches.
     fn report(&mut self, has_joined: bool) {
         let since = std::mem::replace(&mut self.last_reported_at, self.state.clock.unix_now());
-        let overview = Overview::of(&self.state, &[]);
+        let overview = Overview::of(&self.state);
         // Leave out losses that are open-ended, where no source is pushing: the report has them as
         // faults. If this node died, other nodes would never see such a loss end.
         let losses: Vec<&Loss> = overview.losses.iter().filter(|it| it.noted.is_some()).collect();
@@ -176,9 +176,10 @@ fn encode_to_fit(mut piece: Value) -> Option<Vec<u8>> {
 fn shorten(value: &mut Value, bytes_max: usize) {
     for (key, value) in value.as_object_mut().into_iter().flatten() {
         match (key.as_str(), value) {
-            ("text" | "words", Value::String(text)) => {
+            ("text" | "words" | "remedy" | "title" | "label", Value::String(text)) => {
                 *text = shortened(text, bytes_max).into_owned()
             }
+            ("command", command) if bytes_max < TEXT_TRUNCATION_BYTES[2] => *command = Value::Null,
             ("examples", Value::Array(all)) => all.truncate(bytes_max / TEXT_TRUNCATION_BYTES[2]),
             (_, value) => shorten(value, bytes_max),
         }
@@ -188,7 +189,7 @@ fn shorten(value: &mut Value, bytes_max: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::upstream::loss_list::LossCause;
+    use crate::incidents::loss_list::LossCause;
 
     #[test]
     fn the_largest_loss_fits_into_a_datagram_with_its_names_and_numbers() {

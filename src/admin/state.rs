@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwap;
 
@@ -17,6 +17,8 @@ use crate::cluster::cluster_handle::ClusterHandle;
 use crate::election::group_state::GroupRegistry;
 use crate::election::group_state::GroupState;
 use crate::election::source::{GroupName, SourceName};
+use crate::incidents::finding::{self, DEFAULT_GROUP};
+use crate::incidents::tracker::Tracker;
 use crate::journal::io::hold_dir::HoldDirSpace;
 use crate::ledger::io::handovers::HandoverUnderWay;
 use crate::ledger::io::registry::LedgerRegistry;
@@ -50,6 +52,9 @@ pub struct AdminState {
     pub reloads: CopyOnWrite<ReloadStatus>,
     /// Describes the current settings that are hardly meant.
     pub odd_settings: ArcSwap<Vec<String>>,
+    pub repair_settings: ArcSwap<RepairSettings>,
+    /// No core or sender takes this lock.
+    pub incidents: Mutex<Tracker>,
     /// `None` without a cluster.
     pub cluster: Option<Arc<ClusterHandle>>,
     /// The status reports of the other nodes.
@@ -70,6 +75,18 @@ pub struct Upstreams {
     /// Configured endpoints, then removed ones whose queue is still open.
     pub endpoints: Vec<Arc<Endpoint>>,
     pub queues: Vec<EndpointQueue>,
+}
+
+/// The part of the configuration that `repair` needs too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RepairSettings {
+    /// The absolute path of the configuration file, if that has the endpoints.
+    pub file: Option<String>,
+    pub endpoints: Vec<String>,
+    /// The URL of `--remote` unless it has secrets, and whether a sender's path is appended to it.
+    pub remote: Option<(String, bool)>,
+    pub replica_labels: Vec<String>,
+    pub group_labels: Vec<String>,
 }
 
 /// The queue of one endpoint.
@@ -143,8 +160,6 @@ pub fn source_name(source: &SourceName) -> String {
     source.without_port()
 }
 
-const DEFAULT_GROUP: &str = "the default group";
-
 /// Takes the default group out of a sentence, for a page that has no other group.
 pub fn without_default_group(text: &str) -> String {
     let phrases =
@@ -158,16 +173,7 @@ pub fn without_default_group(text: &str) -> String {
 
 /// Names a group within a sentence.
 pub fn describe_group(group: &GroupName) -> String {
-    match (&*group.tenant, &*group.group) {
-        ([], []) => DEFAULT_GROUP.into(),
-        (tenant, []) => format!("tenant '{}'", lossy_text(tenant).escape_debug()),
-        ([], group) => format!("group '{}'", lossy_text(group).escape_debug()),
-        (tenant, group) => format!(
-            "group '{}' of tenant '{}'",
-            lossy_text(group).escape_debug(),
-            lossy_text(tenant).escape_debug()
-        ),
-    }
+    finding::describe_group(&lossy_text(&group.tenant), &lossy_text(&group.group))
 }
 
 #[cfg(test)]

@@ -1,48 +1,56 @@
 //! The JSON of `/status`, for the status page and for people with `jq`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::admin::badges::Badge;
-use crate::admin::overview::Overview;
+use crate::admin::overview::{Overview, verdict_json};
 use crate::admin::state::{
     AdminState, core_tick_age, json_text, lossy_text, source_name, without_default_group,
 };
 use crate::admin::summary::Summary;
-use crate::admin::{completeness, document, faults, losses, waiting};
+use crate::admin::{completeness, document, health, incidents, losses, marks, waiting};
 use crate::base::time::Millis;
 use crate::cluster::node::NodeAddresses;
 use crate::election::group_state::{GroupState, OperatorRequest};
 use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
-use crate::election::source::{GroupName, Weight};
+use crate::election::source::Weight;
 use crate::election::source_state::SourceState;
+use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::loss_list::Loss;
+use crate::incidents::verdict::Past;
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::io::history::HandoverRecord;
 use crate::ledger::state::counts::SampleCounts;
 use crate::runtime::metrics::AnswerClass;
-use crate::upstream::loss_list::Loss;
 
 /// Renders the whole JSON document of `/status`.
 pub fn document(state: &AdminState) -> String {
     let (peers, now) = (state.peers.load(), state.clock.unix_now());
     let others = peers.reports(state.clock.now());
-    let overview = Overview::of(state, &others);
-    let Overview { faults, losses, rows, .. } = &overview;
-    let losses_of = losses::by_group(losses);
-    let group = |(group, badges): &(Arc<GroupState>, Vec<Badge>)| {
-        let losses = losses_of.get(&group.name.labels()).map_or(&[][..], Vec::as_slice);
-        group_json(state, group, badges, losses)
-    };
+    let overview = Overview::of(state);
     let summary = Summary { own: &overview.report(state), others: &others };
-    let (mut verdict, mut wrong) = (summary.verdict(), summary.faults(faults::texts(faults)));
+    let (open, ended) = (summary.incidents(overview.open), state.ended_incidents());
+    let losses = Vec::from_iter(overview.losses.into_iter().filter(|it| !it.is_withdrawn()));
+    let is_present = |loss: &Loss| losses::is_present(loss, &open, now);
+    let missing = summary.missing(&losses, is_present, now);
+    let groups = groups_json(state, &open, &losses);
+    let past = match Severity::named(&missing.severity) {
+        Some(Severity::Wrong | Severity::Missing) => Past::Loss,
+        _ if groups.is_empty() && summary.sum(|it| it.replicas_up) == 0 => Past::NoSender,
+        _ => Past::Clean,
+    };
     let mut notes = summary.notes();
-    if rows.iter().all(|(group, _)| group.name == GroupName::default()) {
-        wrong
-            .iter_mut()
-            .chain(&mut notes)
-            .chain(verdict.as_mut().map(|it| &mut it.text))
-            .for_each(|text| *text = without_default_group(text));
+    if state.has_only_default_group() {
+        notes.iter_mut().for_each(|text| *text = without_default_group(text));
     }
+    let health = document::Health {
+        replicas: health::replicas(summary.reports(), &open),
+        replicas_up: summary.sum(|it| it.replicas_up),
+        replicas_down: summary.sum(|it| it.replicas_down),
+        storages: health::storages(state, &open, &ended, &others),
+        nodes: health::nodes(state, &open, &others),
+    };
     let cores = state.cores.iter().map(|core| {
         document::Core {
             core: core.index,
@@ -63,10 +71,12 @@ pub fn document(state: &AdminState) -> String {
         now: now.0,
         up: state.clock.now().0,
         ready: state.unready_reasons().is_empty(),
-        verdict,
-        wrong,
+        verdict: Some(verdict_json(&open, past)),
+        wrong: incidents::fault_lines(&open),
+        incidents: [incidents::shown(&open), ended].concat(),
+        health,
         notes,
-        missing: summary.missing(losses, now),
+        missing,
         samples: summary.samples(),
         filled: summary.filled(),
         trial: summary.is_trial(),
@@ -76,16 +86,44 @@ pub fn document(state: &AdminState) -> String {
         cluster,
         config: document::Config { taken_at: last.last_applied_at.0, faults: last.faults.clone() },
         cores: cores.collect::<Vec<_>>(),
-        groups: rows.iter().map(group).collect(),
-        losses: losses.iter().map(|it| losses::json(it, now)).collect(),
+        groups,
+        losses: losses.iter().map(|it| losses::json(state, it, is_present(it))).collect(),
     };
     json_text(&status)
+}
+
+fn groups_json(
+    state: &AdminState,
+    open: &[document::Incident],
+    losses: &[Loss],
+) -> Vec<document::Group> {
+    let (losses_of, mut open_of) = (losses::by_group(losses), BTreeMap::<_, Vec<_>>::new());
+    for incident in open {
+        open_of
+            .entry(incident.tenant.clone().zip(incident.group.clone()))
+            .or_default()
+            .push(incident);
+    }
+    let leaderless = open.iter().find(|it| it.kind == Kind::NoLeader.name());
+    let leaderless = leaderless.map_or(Severity::Note, document::Incident::severity);
+    let one = |group: &Arc<GroupState>| {
+        let losses = losses_of.get(&group.name.labels()).map_or(&[][..], Vec::as_slice);
+        let open = open_of.get(&Some(group.name.labels())).map_or(&[][..], Vec::as_slice);
+        let is_failing_over = state.handover_under_way(group).is_some();
+        group_json(
+            state,
+            group,
+            marks::of(group, open, leaderless, is_failing_over, state.clock.now()),
+            losses,
+        )
+    };
+    state.groups.all().values().map(one).collect()
 }
 
 fn group_json(
     state: &AdminState,
     group: &Arc<GroupState>,
-    badges: &[Badge],
+    marks: Vec<document::Mark>,
     losses: &[&Loss],
 ) -> document::Group {
     // Read the operator's request before the view. If the request is already gone, the view then
@@ -133,7 +171,7 @@ fn group_json(
         low_mark: group.marks.low_mark.known().map(|low| low.0),
         series: group.parent_group.is_none().then_some(ledger.series),
         leader_page: page,
-        marks: badges.iter().map(Badge::json).collect(),
+        marks,
         findings: completeness::findings_json(group, &ledger),
         last_hour: group.parent_group.is_none().then(last_hour),
         sources: sources.collect(),
@@ -267,8 +305,10 @@ fn why_not_promoted(
             format!("it has no connection and has been silent for {silence}")
         }
         _ if is_lost => format!("it has been silent for {silence}"),
-        None => "it takes the seat with its next push".into(),
-        Some(_) if wanted => "an operator wants it: it takes the seat in a moment".into(),
+        None => "it will be promoted with its next push".into(),
+        Some(_) if wanted => {
+            "an operator has asked for it, so it will be promoted in a moment".into()
+        }
         Some(promoted) => {
             let is_free = view.pin == PinState::Unpinned;
             let reason = match (source.lacks_series(), first.is_some_and(|it| it.lacks_series())) {
@@ -288,13 +328,13 @@ fn why_not_promoted(
 }
 
 const AWAITS_FAILBACK: &str =
-    "its weight is bigger: it takes the seat when it has been back for --failback-delay";
+    "it has a higher weight, and will be promoted once it has been up for --failback-delay";
 /// The status text for a standby that outweighs the promoted source, but has too few series.
-const LACKS_SERIES: &str = "its weight is bigger, but it has less than --min-coverage of a replica's \
-                            series: it takes the seat when it has more";
+const LACKS_SERIES: &str =
+    "it has a higher weight, but sends too few of the other replica's series (--min-coverage)";
 /// The status text for a standby while the promoted source has too few series.
-const HAS_MORE_SERIES: &str = "the promoted one has less than --min-coverage of a replica's series: \
-                               one that has them takes the seat";
+const HAS_MORE_SERIES: &str =
+    "the promoted replica sends too few series (--min-coverage), so a complete one will replace it";
 
 /// Explains by its weight, or by a pin, why a standby is not promoted.
 fn weight_reason(weight: Weight, promoted: &HeardSource, pin: PinState) -> &'static str {
@@ -303,9 +343,9 @@ fn weight_reason(weight: Weight, promoted: &HeardSource, pin: PinState) -> &'sta
     }
     match (pin, weight == promoted.weight) {
         (PinState::Pinned, _) => "the promoted one is pinned",
-        (PinState::Unpinned, true) => "its weight is the same, and the promoted one keeps the seat",
+        (PinState::Unpinned, true) => "its weight is the same, so the promoted one stays",
         (PinState::Unpinned, false) => {
-            "its weight is bigger: it takes the seat when a scrape round has shown that it is a replica"
+            "it has a higher weight, and will be promoted once it has sent a whole scrape"
         }
     }
 }
@@ -342,7 +382,7 @@ mod tests {
         };
         assert!(why("light", 5, false, &view).contains("smaller"));
         assert!(why("same", 10, false, &view).contains("the same"));
-        assert!(why("heavy", 50, false, &view).contains("bigger"));
+        assert!(why("heavy", 50, false, &view).contains("higher weight"));
         assert!(why("wanted", 5, true, &view).contains("operator"));
         let pinned_event = Event::PinChanged { at: one.id, pin: PinState::Pinned };
         let pinned = view.step(pinned_event, Millis(0)).expect("it was loose");
@@ -356,7 +396,7 @@ mod tests {
         assert_eq!(why("heavy", 50, false, &view), LACKS_SERIES);
         assert!(why("heavy", 50, false, &pinned).contains("pinned"));
         set_lacking(&one, true);
-        assert!(why("heavy", 50, false, &view).contains("that it is a replica"));
+        assert!(why("heavy", 50, false, &view).contains("a whole scrape"));
         assert_eq!(why("light", 5, false, &view), HAS_MORE_SERIES);
         set_lacking(&one, false);
         let mute = attach("mute", 50).1;
@@ -377,7 +417,7 @@ mod tests {
                 .expect("a reason")
         };
         assert_eq!(reason(6500), "it has no connection and has been silent for 5s");
-        assert!(reason(5500).contains("bigger"));
+        assert!(reason(5500).contains("higher weight"));
         let hangs = attach("hangs", 50).1;
         hangs.on_heard(0, Millis(1000));
         hangs.set_lost_after(Some(Millis(30_000)));

@@ -2,22 +2,23 @@
 //!
 //! The summary covers the whole cluster. The page and the terminal show its sentences unchanged.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use crate::admin::badges::Severity;
 use crate::admin::document;
 use crate::admin::overview::most_gap_filled_targets;
 use crate::admin::report::Report;
 use crate::base::text::{counted, grouped, plain};
 use crate::base::time::{Millis, UnixMillis};
-use crate::upstream::loss_list::{Loss, LossCause};
+use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::loss_list::{Loss, LossCause};
 
 /// Older losses stay in the list, but are not counted in the headline.
 const LOSS_SUMMARY_WINDOW: Millis = Millis(24 * 3_600_000);
 
 /// The limits of what the headline can know.
-const SCOPE: &str = "Not covered: what no replica has sent here, and what the storage loses later. \
+const SCOPE: &str = "Highlander sees only what reaches it, and not what the storage loses later. \
                      `highlander verify` checks the storage.";
 
 /// Combines the reports of all nodes into the headlines at the top of the status page.
@@ -29,11 +30,11 @@ pub struct Summary<'s> {
 }
 
 impl Summary<'_> {
-    fn reports(&self) -> impl DoubleEndedIterator<Item = &Report> {
+    pub fn reports(&self) -> impl Iterator<Item = &Report> {
         std::iter::once(self.own).chain(self.others.iter().map(|(_, report)| report))
     }
 
-    fn sum(&self, of: fn(&Report) -> u64) -> u64 {
+    pub fn sum(&self, of: fn(&Report) -> u64) -> u64 {
         self.reports().map(of).fold(0, u64::saturating_add)
     }
 
@@ -42,26 +43,24 @@ impl Summary<'_> {
         self.reports().any(|it| it.trial)
     }
 
-    /// Returns the worst verdict of any node; of equal ones, this node's.
-    pub fn verdict(&self) -> Option<document::Mark> {
-        self.reports()
-            .rev()
-            .map(|it| &it.verdict)
-            .max_by_key(|it| Severity::named(&it.severity))
-            .cloned()
-    }
-
-    /// Adds the other nodes' faults to this one's.
-    pub fn faults(&self, mut own: Vec<String>) -> Vec<String> {
-        let own_count = own.len();
+    /// Adds the other nodes' open incidents to this one's, and sorts them, the most severe first.
+    pub fn incidents(&self, mut all: Vec<document::Incident>) -> Vec<document::Incident> {
         for (node, report) in self.others {
-            for text in report.faults.iter().map(|it| &it.text) {
-                if own[..own_count].iter().all(|it| it != text) {
-                    own.push(format!("on node {node}: {}", plain(text)));
+            for reported in report.faults.iter().chain(&report.news) {
+                let other = reported.incident(*node, &report.verdict);
+                // All nodes miss the same node, each since its own time.
+                let is_same = |it: &document::Incident| {
+                    it.text == other.text
+                        || other.kind == Kind::NodeGone.name() && it.title == other.title
+                };
+                let is_shared = other.is_fault() || other.group.is_some();
+                if is_shared && !all.iter().any(is_same) {
+                    all.push(other);
                 }
             }
         }
-        own
+        all.sort_by_key(|it| (Reverse(it.severity()), Kind::named(&it.kind)));
+        all
     }
 
     /// Returns the notes of all nodes.
@@ -72,7 +71,12 @@ impl Summary<'_> {
     }
 
     /// Returns the headline: whether any samples are missing, and how many.
-    pub fn missing(&self, losses: &[Loss], now: UnixMillis) -> document::Missing {
+    pub fn missing(
+        &self,
+        losses: &[Loss],
+        is_present: impl Fn(&Loss) -> bool,
+        now: UnixMillis,
+    ) -> document::Missing {
         let is_recent = |it: &&Loss| now < it.noted.unwrap_or(it.to).after(LOSS_SUMMARY_WINDOW);
         let open = losses.iter().filter(is_recent).filter(|it| it.acknowledged.is_none());
         let (silences, lost): (Vec<&Loss>, Vec<&Loss>) =
@@ -81,7 +85,7 @@ impl Summary<'_> {
         let (samples, requests) = (sum(|it| it.samples), sum(|it| it.requests));
         let (severity, text) = match lost.first() {
             Some(_) => {
-                let is_growing = lost.iter().any(|it| it.is_ongoing(now));
+                let is_growing = lost.iter().any(|it| is_present(it));
                 let severity = if is_growing { Severity::Missing } else { Severity::Wrong };
                 let end = if is_growing {
                     ", and more are being lost"
@@ -93,17 +97,19 @@ impl Summary<'_> {
                     format!("{} missing{end}", describe_loss_amount(&lost, samples, requests)),
                 )
             }
-            None if self.reports().any(|it| it.silent) => {
-                (Severity::Missing, "Samples may be missing: no source of a group pushes".into())
-            }
+            None if self.reports().any(|it| it.silent) => (
+                Severity::Missing,
+                "Samples may be missing: all replicas of a group are silent".into(),
+            ),
             None if self.reports().any(|it| it.waiting) => {
-                (Severity::Wrong, "No loss is known, but samples wait for an endpoint".into())
+                (Severity::Wrong, "No loss is known, but samples are waiting for a storage".into())
             }
-            None if !silences.is_empty() => {
-                (Severity::Note, "No loss is known, but for a while no source pushed".into())
-            }
+            None if !silences.is_empty() => (
+                Severity::Note,
+                "No loss is known, but for a while no replica sent anything".into(),
+            ),
             None if losses.iter().any(|it| is_recent(&it)) => {
-                (Severity::Well, "No loss is known but those that are acknowledged".into())
+                (Severity::Well, "All known losses are acknowledged".into())
             }
             None if !losses.is_empty() => {
                 (Severity::Well, "No loss is known from the last 24 hours".into())
@@ -128,12 +134,13 @@ impl Summary<'_> {
         let saved = covered as f64 / received.max(1) as f64;
         let verb = if self.is_trial() { "would be stored" } else { "stored" };
         let text = match received {
-            0 => "No samples are counted yet: that begins when a group has two sources.".to_owned(),
+            0 => "No samples are counted yet: counting begins when a group has two replicas."
+                .to_owned(),
             _ => {
                 let end = match received.saturating_sub(stored.saturating_add(covered)) {
                     // A saving is no news beside a loss of one sample in a hundred.
                     missed if missed > received / 100 => format!(", {} missed", grouped(missed)),
-                    _ => format!(": {:.0}% saved", saved * 100.0),
+                    _ => format!(": {:.0}% were duplicates", saved * 100.0),
                 };
                 format!(
                     "{} received, {} {verb}{end}.",
@@ -171,7 +178,7 @@ impl Summary<'_> {
 fn describe_loss_amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
     use LossCause::{Denied, Refused, Rejected, Throttled, TurnedAway};
     if samples == 0 && requests == 0 {
-        return "An unknown number of samples are".into();
+        return "Some scrapes are".into();
     }
     // The count is an upper bound if the storage may have kept part of a request, or a replica may
     // have filled in.
@@ -197,7 +204,7 @@ mod tests {
         )];
         let samples =
             Summary { own: &Report { trial: false, ..Report::default() }, others }.samples();
-        assert_eq!(samples.text, "2 samples received, 1 would be stored: 50% saved.");
+        assert_eq!(samples.text, "2 samples received, 1 would be stored: 50% were duplicates.");
     }
 
     #[test]
@@ -217,19 +224,21 @@ mod tests {
         };
         let line = |losses: &[Loss], other: Report| {
             let others = &[(([10, 0, 0, 1], 1).into(), other)];
-            Summary { own: &Report::default(), others }.missing(losses, now).text
+            Summary { own: &Report::default(), others }
+                .missing(losses, |it| it.is_ongoing(now), now)
+                .text
         };
         let cases = [
             (vec![], Report::default(), "No loss is known"),
             (
                 vec![],
                 Report { waiting: true, ..Report::default() },
-                "No loss is known, but samples wait for an endpoint",
+                "No loss is known, but samples are waiting for a storage",
             ),
             (
                 vec![],
                 Report { silent: true, ..Report::default() },
-                "Samples may be missing: no source of a group pushes",
+                "Samples may be missing: all replicas of a group are silent",
             ),
             (
                 vec![loss(LossCause::Late, 5, 25)],

@@ -2,6 +2,7 @@
 
 use crate::admin::document;
 use crate::admin::state::{AdminState, describe_group, lossy_text};
+use crate::base::text::counted;
 use crate::election::source::GroupName;
 use crate::runtime::log::local_time;
 use crate::upstream::endpoint::{Endpoint, Waiting, WaitingPlace};
@@ -40,50 +41,29 @@ pub fn json(state: &AdminState, waiting: &Waiting) -> document::Waiting {
     }
 }
 
-/// Says in one sentence what waits, since when, why, and what an operator can do.
-pub fn sentence(state: &AdminState, endpoint: &str, waiting: &Waiting) -> String {
-    let Waiting { place, source, requests, since, message } = waiting;
-    let sender = match state.known_sources.find(*source) {
+/// Says in one sentence whose requests wait, where, and since when.
+pub fn sentence(state: &AdminState, waiting: &Waiting) -> String {
+    let sender = match state.known_sources.find(waiting.source) {
         Some(known) => {
             let (tenant, group) = (known.names.tenant.clone(), known.names.group.clone());
             let group = describe_group(&GroupName { tenant, group });
-            format!("source '{}' in {group}", known.names.source.escape_debug())
+            format!("'{}' in {group}", known.names.source.escape_debug())
         }
-        None => format!("source {source}, which has not pushed since the start,"),
+        None => format!("{} (not seen since the start)", waiting.source),
     };
-    let (what, waits) = match requests {
-        1 => ("1 request".to_owned(), "waits"),
-        _ => (format!("{requests} requests"), "wait"),
-    };
-    let (place, remedy) = match place {
-        WaitingPlace::Source => ("at the source, which tries again", String::new()),
-        WaitingPlace::Hold => ("among the held requests", String::new()),
-        WaitingPlace::Queue if !may_blame_request(message) => {
-            ("at the front of the queue", String::new())
+    let (requests, since) = (counted(waiting.requests, "request"), local_time(waiting.since));
+    match waiting.place {
+        WaitingPlace::Source => format!("Replica {sender} has been retrying since {since}"),
+        WaitingPlace::Hold => {
+            format!("Samples of replica {sender} have been buffered since {since}")
         }
-        WaitingPlace::Queue => (
-            "at the front of the queue",
+        WaitingPlace::Queue => {
             format!(
-                "; if it will never be taken, drop it with: highlander ctl skip --endpoint {endpoint}"
-            ),
-        ),
-        WaitingPlace::SetAside => (
-            "beside the queue",
-            format!(
-                "; correct the credentials or the URL, or drop them with: highlander ctl skip \
-                 --endpoint {endpoint} --source {source} --all"
-            ),
-        ),
-    };
-    let since = local_time(*since);
-    format!(
-        "endpoint '{endpoint}' {message}; since {since} {what} of {sender} {waits} {place}{remedy}"
-    )
-}
-
-/// Returns whether an endpoint's error may be about one request. In a plain outage, a skip would only lose data.
-fn may_blame_request(message: &str) -> bool {
-    let code = message.strip_prefix("answers ").and_then(|it| it.get(..3));
-    message.starts_with("does not answer in time: read")
-        || code.is_some_and(|it| !["429", "502", "503", "504"].contains(&it))
+                "A request of replica {sender} has been at the front of the queue since {since}"
+            )
+        }
+        WaitingPlace::SetAside => {
+            format!("The queue has set aside {requests} of replica {sender} since {since}")
+        }
+    }
 }

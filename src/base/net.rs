@@ -77,7 +77,7 @@ impl fmt::Display for NetFault {
                 f.write_str("is not an address or a network such as 10.0.0.7 or 10.0.0.0/8")
             }
             NetFault::HostBitsSet(net) => {
-                write!(f, "has bits behind its first {}: did you mean {net}?", net.bits)
+                write!(f, "has bits set beyond its /{} prefix: did you mean {net}?", net.bits)
             }
         }
     }
@@ -185,8 +185,11 @@ mod tests {
             assert_eq!(text.parse::<Net>(), Err(NetFault::Malformed), "{text:?}");
         }
         let error_of = |text: &str| text.parse::<Net>().expect_err(text).to_string();
-        assert_eq!(error_of("10.1.2.3/8"), "has bits behind its first 8: did you mean 10.0.0.0/8?");
-        assert_eq!(error_of("::1/64"), "has bits behind its first 64: did you mean ::/64?");
+        assert_eq!(
+            error_of("10.1.2.3/8"),
+            "has bits set beyond its /8 prefix: did you mean 10.0.0.0/8?"
+        );
+        assert_eq!(error_of("::1/64"), "has bits set beyond its /64 prefix: did you mean ::/64?");
         assert!(error_of("::ffff:10.0.0.0/90").contains("did you mean ::"));
     }
 

@@ -192,10 +192,10 @@ pub fn advice_on_flag(
     );
     match own {
         _ if !owners.is_empty() => {
-            Some(format!("it is a flag of {}, and stands behind that word", owners.join(" or ")))
+            Some(format!("use it as in: highlander {} {plain}", owners.join("|")))
         }
         Some(own) if has(program.flags) => {
-            Some(format!("it is the server's flag, and can stand only before {}", own.name))
+            Some(format!("put it first, as in: highlander {plain} ... {}", own.name))
         }
         _ => nearest(&plain, &known)
             .filter(|_| typed.len() > 4)
@@ -274,16 +274,8 @@ mod tests {
             ("--nonsense", None, None),
             ("--jsn", Some("status"), Some("did you mean --json?")),
             ("--jsn", Some("check"), None),
-            (
-                "--json",
-                Some("ctl"),
-                Some("it is a flag of status or verify or repair, and stands behind that word"),
-            ),
-            (
-                "--cores",
-                Some("check"),
-                Some("it is the server's flag, and can stand only before check"),
-            ),
+            ("--json", Some("ctl"), Some("use it as in: highlander status|verify|repair --json")),
+            ("--cores", Some("check"), Some("put it first, as in: highlander --cores ... check")),
         ];
         for (typed, command, expected) in cases {
             assert_eq!(advice(typed, command).as_deref(), expected, "{typed}");

@@ -115,7 +115,7 @@ impl fmt::Display for EtcdError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             EtcdError::Malformed(what) => write!(f, "the answer is not etcd's: {what}"),
-            EtcdError::LoginNeeded => f.write_str("it wants a user and a password"),
+            EtcdError::LoginNeeded => f.write_str("it requires a user and a password"),
             EtcdError::AuthDisabled => f.write_str("its authentication is off"),
             EtcdError::CertificateHasCommonName => f.write_str(
                 "while its authentication is on, it refuses client certificates with a common \
@@ -294,7 +294,7 @@ impl EtcdResponse {
                 };
                 Some(PageCursor { after, revision })
             }
-            (Some(_), _) => return Err(EtcdError::Malformed("a page that does not end")),
+            (Some(_), _) => return Err(EtcdError::Malformed("a list without an end")),
         };
         Ok(KeyPage { held: HeldKeys { origin, keys: entries }, next })
     }
@@ -346,7 +346,7 @@ fn read_origin(value: &Value) -> Result<EtcdMember, EtcdError> {
         EtcdMember { member: read_int(header, "member_id")?, term: read_int(header, "raft_term")? };
     // Two responses without a member id would seem to come from the same member.
     let named = origin.member != 0 && origin.term != 0;
-    named.then_some(origin).ok_or(EtcdError::Malformed("it does not say who answers"))
+    named.then_some(origin).ok_or(EtcdError::Malformed("no member ID"))
 }
 
 /// Reads the TTL. A missing or negative TTL counts as zero.
@@ -362,14 +362,14 @@ fn read_int<T: std::str::FromStr + Default>(value: &Value, name: &str) -> Result
         Some(Value::Number(number)) => number.to_string().parse().ok(),
         Some(_) => None,
     };
-    read.ok_or(EtcdError::Malformed("a number that is none"))
+    read.ok_or(EtcdError::Malformed("an invalid number"))
 }
 
 fn read_list<'a>(value: &'a Value, name: &str) -> Result<&'a [Value], EtcdError> {
     match value.get(name) {
         None | Some(Value::Null) => Ok(&[]),
         Some(Value::Array(list)) => Ok(list),
-        Some(_) => Err(EtcdError::Malformed("a list that is none")),
+        Some(_) => Err(EtcdError::Malformed("an invalid list")),
     }
 }
 

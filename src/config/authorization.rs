@@ -87,7 +87,7 @@ fn of_bearer_token(
 ) -> Option<HeaderSource> {
     let token = named.secret(section, BEARER_KEYS, faults)?;
     if !super::headers::is_value(token.text()) {
-        section.fault(key, "holds what a header can't carry", faults);
+        section.fault(key, "contains characters that are not allowed in a header", faults);
     }
     Some(HeaderSource::Prefixed("Bearer ".into(), [token]))
 }
@@ -133,7 +133,7 @@ fn of_authorization(
     if kind.eq_ignore_ascii_case("basic") {
         section.fault("type", "is basic: use basic_auth", faults);
     } else if !super::headers::is_name(kind) {
-        section.fault("type", "is no word such as Bearer", faults);
+        section.fault("type", "is not a single word such as Bearer", faults);
     }
     let is_missing = ["credentials", "credentials_file"].map(|key| section.node(key).is_none());
     if is_missing == [true, true] {
@@ -143,10 +143,14 @@ fn of_authorization(
     let credentials = named.secret(section, ["credentials", "credentials_file"], faults)?;
     if !super::headers::is_value(credentials.text()) {
         // The value is a secret, so the fault does not show it.
-        section.fault(key, "is empty, or holds what a header can't carry", faults);
+        section.fault(
+            key,
+            "is empty, or contains characters that are not allowed in a header",
+            faults,
+        );
     }
     Some(HeaderSource::Prefixed(format!("{kind} "), [credentials]))
 }
 
 /// Error message for a user name that contains a colon.
-const COLON: &str = "holds a colon, which basic auth can't carry";
+const COLON: &str = "contains a colon, which basic auth does not allow";

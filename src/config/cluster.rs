@@ -186,7 +186,7 @@ fn peers(text: &str, faults: &mut Faults) -> Vec<(String, u16)> {
 fn keys(cli: &Cli, bind: SocketAddr, faults: &mut Faults) -> Option<ClusterKeys> {
     let Some(path) = &cli.cluster_key_file else {
         if !bind.ip().is_loopback() && cli.cluster_insecure != Some(true) {
-            let why = "is no loopback address: anybody could speak as a node. \
+            let why = "is no loopback address: anybody on the network could pose as a node. \
                        Give --cluster-key-file, or --cluster-insecure";
             faults.add(enabling_flag(cli), format_args!("'{bind}' {why}"));
         }
@@ -241,7 +241,7 @@ fn advertise(
     {
         Some(ip) => SocketAddr::new(ip, bind.port()),
         None => {
-            let why = "needs --cluster-advertise: there is no way to any peer yet";
+            let why = "needs --cluster-advertise: this machine has no route to any peer yet";
             faults.add(enabling_flag(cli), why);
             bind
         }

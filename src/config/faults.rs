@@ -48,7 +48,7 @@ impl Faults {
     pub fn into_all(mut self) -> Vec<String> {
         self.all.sort_by_key(|(line, _)| *line);
         if self.is_truncated {
-            self.all.push((usize::MAX, format!("{}: has more faults than these", self.file)));
+            self.all.push((usize::MAX, format!("{}: has more errors than these", self.file)));
         }
         self.all.into_iter().map(|(_, fault)| fault).collect()
     }
@@ -171,7 +171,7 @@ impl Faults {
         match whole_number(text).and_then(|number| usize::try_from(number).ok()) {
             Some(number) if number > 0 => Some(number),
             _ => {
-                self.add(flag, format_args!("'{text}' is not a number from 1 on"));
+                self.add(flag, format_args!("'{text}' is not a whole number of at least 1"));
                 None
             }
         }
@@ -225,7 +225,7 @@ impl Faults {
             }
             Some(percent) if percent <= 100.0 => return percent.ceil() as usize,
             Some(_) | None => {
-                self.add(flag, format_args!("'{text}' is not a part from 0% to 100%"));
+                self.add(flag, format_args!("'{text}' is not a share from 0% to 100%"));
             }
         }
         default
@@ -293,7 +293,7 @@ mod tests {
         assert_eq!(read("0.8"), error("0.8", "can be 80% or 0.8%: write its sign"));
         assert_eq!(read("1,0"), error("1,0", "can be 100% or 1%: write its sign"));
         for text in ["101", "100.5%", "-1", "", "%", "80 percent"] {
-            assert_eq!(read(text), error(text, "is not a part from 0% to 100%"), "{text}");
+            assert_eq!(read(text), error(text, "is not a share from 0% to 100%"), "{text}");
         }
     }
 

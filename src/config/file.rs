@@ -99,14 +99,19 @@ fn warn_of_variables(node: &YamlNode, faults: &mut Faults) {
         // The value may be a secret, so the warning does not show it.
         YamlValue::Text(text) if text.split('$').skip(1).any(is_variable) => faults.warn_at(
             node.line,
-            "a value looks like a variable, and is taken as it stands: nothing is expanded here. Put a secret into \
+            "a value looks like a variable, but Highlander expands no variables. Put a secret into \
              a file, and name that, as with password_file",
         ),
         YamlValue::Text(_) | YamlValue::Null => {}
         YamlValue::List(items) => items.iter().for_each(|it| warn_of_variables(it, faults)),
         YamlValue::Map(pairs) => {
-// In a relabelling rule, `${1}` is a group of its regex.
-let is_template = |key: &str| ["replacement", "target_label"].contains(&&*plain_key(key));
-pairs.iter().filter(|(key, _)| !is_template(&key.text)).for_each(|(_, it)| warn_of_variables(it, faults)); }
+            // In a relabelling rule, `${1}` is a group of its regex.
+            let is_template =
+                |key: &str| ["replacement", "target_label"].contains(&&*plain_key(key));
+            pairs
+                .iter()
+                .filter(|(key, _)| !is_template(&key.text))
+                .for_each(|(_, it)| warn_of_variables(it, faults));
+        }
     }
 }

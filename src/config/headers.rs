@@ -17,11 +17,11 @@ const RESERVED: &[(&str, &str)] = &[
     ("content-length", FRAMING),
     ("content-type", FRAMING),
     ("expect", FRAMING),
-    ("user-agent", "can't be set: the source says who it is"),
-    ("accept-encoding", "can't be set: the source reads the answer"),
-    ("www-authenticate", "can't be set: it belongs to answers"),
-    ("x-prometheus-remote-write-version", "can't be set: the source knows what it sends"),
-    ("x-prometheus-remote-read-version", "can't be set: this is remote write"),
+    ("user-agent", "can't be set: the sender's own is passed on"),
+    ("accept-encoding", "can't be set: the sender must be able to read the response"),
+    ("www-authenticate", "can't be set: it is a response header"),
+    ("x-prometheus-remote-write-version", "can't be set: it depends on the sender's protocol"),
+    ("x-prometheus-remote-read-version", "can't be set: remote write defines it"),
     ("x-highlander-instance", "can't be set here: use --instance-id"),
 ];
 /// Error message for an attempt to configure a header that describes the request body.
@@ -42,7 +42,7 @@ pub fn headers(
         if found.iter().any(|(before, _)| before.eq_ignore_ascii_case(&name.text)) {
             // An identical spelling has already been reported as a duplicate key.
             if !found.iter().any(|(before, _)| *before == name.text) {
-                faults.add(&path, "stands there already, in another spelling");
+                faults.add(&path, "is already listed, in another spelling");
             }
             continue;
         }
@@ -53,7 +53,7 @@ pub fn headers(
         let Some(value) = text(node, &path, faults) else { continue };
         if !is_value(&value) {
             // The value may be a secret, so the fault does not show it.
-            faults.add(&path, "is empty, or holds what a header can't carry");
+            faults.add(&path, "is empty, or contains characters that are not allowed in a header");
         }
         bytes += name.text.len() + value.len() + b": \r\n".len();
         found.push((name.text.clone(), HeaderSource::plain(value.as_str().into())));
@@ -96,7 +96,10 @@ fn http_headers(
                     Some(text.as_str().into())
                 };
                 if value.as_ref().is_some_and(|it| !is_value(it.text())) {
-                    faults.add(&path, "is empty, or holds what a header can't carry");
+                    faults.add(
+                        &path,
+                        "is empty, or contains characters that are not allowed in a header",
+                    );
                 }
                 found.extend(value.map(|it| (name.text.clone(), HeaderSource::plain(it))));
             }
@@ -108,10 +111,10 @@ fn http_headers(
 fn why_header_is_reserved(name: &str) -> Option<&'static str> {
     if !is_name(name) {
         let slip = missing_separator(name).filter(|_| name.contains(':'));
-        return slip.or(Some("is no name of a header"));
+        return slip.or(Some("is not a valid header name"));
     }
     if is_hop_by_hop(name) || name.eq_ignore_ascii_case(RELAY_TOKEN_HEADER) {
-        return Some("can't be set: it speaks of one connection");
+        return Some("can't be set: it applies to a single connection");
     }
     let reserved = RESERVED.iter().find(|(reserved, _)| reserved.eq_ignore_ascii_case(name));
     reserved.map(|(_, why)| *why)
@@ -120,12 +123,12 @@ fn why_header_is_reserved(name: &str) -> Option<&'static str> {
 /// Returns why a header can't name a tenant.
 pub fn why_not_tenant_header(name: &str) -> Option<&'static str> {
     match name {
-        _ if !is_name(name) => Some("is no name of a header"),
+        _ if !is_name(name) => Some("is not a valid header name"),
         _ if name.eq_ignore_ascii_case("cookie") => {
-            Some("holds a secret, and names of tenants stand in metrics and log")
+            Some("holds a secret, and tenant names appear in metrics and in the log")
         }
         _ if is_hop_by_hop(name) || name.eq_ignore_ascii_case("host") => {
-            Some("does not reach the endpoint, which could tell no tenants by it")
+            Some("is not passed on, so the storage can't identify tenants by it")
         }
         _ => None,
     }

@@ -88,6 +88,6 @@ pub fn read_password(flag: &str, path: &str, faults: &mut Faults) -> Option<Secr
 
 /// Reads a short text file.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    let no_text = |_| io::Error::new(io::ErrorKind::InvalidData, "is no text in UTF-8");
+    let no_text = |_| io::Error::new(io::ErrorKind::InvalidData, "is not UTF-8 text");
     String::from_utf8(named_file::read(path)?).map_err(no_text)
 }

@@ -130,7 +130,7 @@ fn rule(section: &Section<'_>, faults: &mut Faults) -> Option<Rule> {
         return None;
     };
     if modulus.is_none_or(|it| it == 0 && action == Action::HashMod) {
-        section.fault("modulus", "must be a number from 1 on", faults);
+        section.fault("modulus", "must be a whole number of at least 1", faults);
     }
     let (needed, refused) = keys_of(action);
     for ((key, default), value) in DEFAULTS.iter().zip(&values) {

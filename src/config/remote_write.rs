@@ -45,7 +45,7 @@ const KEYS: &[&str] = &[
 ];
 
 /// Error message for a key that would change the data, which only the sending Prometheus can do.
-const SENDER_ONLY_REASON: &str = "can't be honoured: requests go on as they were sent. Set it in the \
+const SENDER_ONLY_REASON: &str = "has no effect here: requests are passed on as they arrive. Set it in the \
                        Prometheus that sends";
 
 /// Settings of how a Prometheus reads its WAL and what it puts into requests.

@@ -39,7 +39,7 @@ impl<'n> Section<'n> {
                     faults.note_line(&path, name.line);
                 }
                 Some(before) => {
-                    let what = format!("{path}: stands on line {before} already");
+                    let what = format!("{path}: is already set on line {before}");
                     faults.add_of_file(Some(name.line), what);
                 }
             }
@@ -142,7 +142,7 @@ impl<'n> Section<'n> {
                 // An identical spelling has already been reported as a duplicate key.
                 let first = self.pair(&plain).map(|(first, _)| first);
                 if let Some(first) = first.filter(|first| first.text != key) {
-                    let what = format!("{}: stands on line {} already", self.path(key), first.line);
+                    let what = format!("{}: is already set on line {}", self.path(key), first.line);
                     faults.add_of_file(Some(name.line), what);
                 }
                 continue;
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(faults.into_all(), ["f:1: Bob: is another", "f:2: bob: is another"]);
         let (_, faults) = read("health_tick: 5s\nhealth-tick: 6s\n");
         assert!(
-            faults.contains(&"f:2: health-tick: stands on line 1 already".into()),
+            faults.contains(&"f:2: health-tick: is already set on line 1".into()),
             "{faults:?}"
         );
     }

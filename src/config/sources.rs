@@ -79,7 +79,7 @@ fn label_names<'n>(flag: &'static str, names: &'n [String], faults: &mut Faults)
         let why = match name.as_str() {
             "__name__" => "is the name of the metric",
             name if name.contains(|c: char| !c.is_ascii_alphanumeric() && c != '_') => {
-                "is no name of a label"
+                "is not a valid label name"
             }
             _ => continue,
         };
@@ -154,7 +154,7 @@ fn rule_match(rule: &Section<'_>, faults: &mut Faults) -> RuleMatch {
     let Some(section) = rule.section(MATCH, faults) else { return RuleMatch::default() };
     section.reject_unknown_keys(&["user", "cert", "source", "ip"], &[], faults);
     if section.pairs().is_empty() {
-        rule.fault(MATCH, "fits everybody: give user, cert, source or ip", faults);
+        rule.fault(MATCH, "matches every sender: give user, cert, source or ip", faults);
     }
     let ip = section.text("ip", faults);
     let ip = ip.and_then(|text| match text.parse::<Net>() {
@@ -189,7 +189,11 @@ fn rule_result(rule: &Section<'_>, faults: &mut Faults) -> RuleResult {
     let weight = rule.text("weight", faults).and_then(|text| {
         let weight = whole_number(&text).map(Weight);
         if weight.is_none() {
-            rule.fault("weight", format_args!("'{text}' is not a number from 0 on"), faults);
+            rule.fault(
+                "weight",
+                format_args!("'{text}' is not a whole number of at least 0"),
+                faults,
+            );
         }
         weight
     });

@@ -59,9 +59,11 @@ impl TlsSetting {
         let name = server_name(self.server_name.as_deref().unwrap_or(host));
         match (&name, &self.server_name) {
             (Some(_), _) => {}
-            (None, Some(name)) => add("server_name", format!("'{name}' is no name and no address")),
+            (None, Some(name)) => {
+                add("server_name", format!("'{name}' is neither a host name nor an address"))
+            }
             (None, None) => {
-                add("server_name", format!("is needed: no certificate is made out to '{host}'"));
+                add("server_name", format!("is needed: no certificate can be issued for '{host}'"));
             }
         }
         // Check a certificate without a key, or the reverse, too, so that all errors are reported.
@@ -137,7 +139,7 @@ pub fn from_flags(cli: &Cli, https_host: Option<&str>, faults: &mut Faults) -> O
         faults.add(&format!("--remote-{}", fault.key.replace('_', "-")), fault.what);
     }
     if setting.insecure_skip_verify {
-        faults.warn("--remote-insecure-skip-verify: whoever gets between can be the endpoint");
+        faults.warn("--remote-insecure-skip-verify: the storage's certificate is not checked, so anybody on the network can pose as the storage");
     }
     Some(setting)
 }
@@ -183,7 +185,7 @@ pub fn versions(section: &Section<'_>, faults: &mut Faults) -> TlsVersions {
         let version = faults.choice(&section.path(key), &text, &known);
         // A lower minimum only permits what we never do.
         if version < 12 && key == MAX_VERSION {
-            section.fault(key, "is too old: only TLS12 and TLS13 are spoken", faults);
+            section.fault(key, "is too old: only TLS12 and TLS13 are supported", faults);
         }
         if text.is_some() { version } else { default }
     };

@@ -38,9 +38,9 @@ const TLS_REFUSED: &[RefusedKey] = &[
     ("cert", "is not read from here: put it into a file, and use cert_file"),
     ("key", "is not read from here: put it into a file, and use key_file"),
     ("client_ca", "is not read from here: put it into a file, and use client_ca_file"),
-    ("client_allowed_sans", "is not read: sign who may come with a certificate of their own"),
-    ("cipher_suites", "can't be set: only good ones are spoken"),
-    ("curve_preferences", "can't be set: only good ones are spoken"),
+    ("client_allowed_sans", "is not supported: give the allowed clients a CA of their own"),
+    ("cipher_suites", "can't be set: Highlander offers only secure ones"),
+    ("curve_preferences", "can't be set: Highlander offers only secure ones"),
 ];
 
 /// Reads the file at `path`, and those that it names. Nodes with `node_certificate` have access, too.
@@ -115,7 +115,7 @@ fn reject_enabled_rate_limit(root: &Section<'_>, faults: &mut Faults) {
     section.reject_unknown_keys(&["interval", "burst"], &[], faults);
     let interval = section.text("interval", faults);
     if interval.is_some_and(|text| parse_duration(&text) != Ok(Millis(0))) {
-        let what = "can't be kept: it answers 429, on which a Prometheus drops its data";
+        let what = "is not supported: it would answer 429, on which a Prometheus drops its data";
         section.fault("interval", what, faults);
     }
 }
@@ -199,11 +199,12 @@ fn hashes(section: &Section<'_>, faults: &mut Faults) -> HashMap<String, String>
         // The value may be a password, so the fault does not show it.
         match hash.parse::<bcrypt::HashParts>() {
             Ok(parts) if parts.get_cost() > BCRYPT_COST_MAX => {
-                let what = format!("costs more than {BCRYPT_COST_MAX}: nobody would wait so long");
+                let what =
+                    format!("costs more than {BCRYPT_COST_MAX}: each login would take too long");
                 faults.add(&path, what);
             }
             Ok(_) if !name.text.contains(':') => _ = hashes.insert(name.text.clone(), hash),
-            Ok(_) => faults.add(&path, "a name with a colon can't be said in basic auth"),
+            Ok(_) => faults.add(&path, "basic auth does not allow a colon in a user name"),
             Err(_) => faults.add(&path, "is no bcrypt hash, as htpasswd -nB makes them"),
         }
     }

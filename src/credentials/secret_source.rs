@@ -104,7 +104,7 @@ impl HeaderSource {
         {
             true => Ok(value),
             false => Err(format!(
-                "'{}' holds what a header can't carry",
+                "'{}' contains characters that are not allowed in a header",
                 self.files().last().unwrap_or_default().display()
             )),
         }

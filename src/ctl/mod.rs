@@ -31,16 +31,18 @@ const USAGE: u8 = 2;
 
 /// Prints the status of a node. Fails if the node is not ready.
 pub fn status(options: &Status) -> ExitCode {
-    options.admin_target().map_or_else(misused, |node| print_status(&node, options.json))
+    options
+        .admin_target()
+        .map_or_else(misused, |node| print_status(&node, options.json, options.all))
 }
 
-fn print_status(node: &AdminTarget<'_>, is_json: bool) -> ExitCode {
+fn print_status(node: &AdminTarget<'_>, is_json: bool, shows_all: bool) -> ExitCode {
     node.idle_flags().for_each(print_error);
     let (status, json) = match fetch_status(node) {
         Ok(both) => both,
         Err(why) => return fail(&why),
     };
-    print!("{}", if is_json { json_text(&json) } else { table::status_text(&status) });
+    print!("{}", if is_json { json_text(&json) } else { table::status_text(&status, shows_all) });
     if status.ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -51,10 +53,11 @@ pub fn ctl(options: &Ctl) -> ExitCode {
         Err(why) => return misused(why),
     };
     if (options.act.as_str(), &options.series) == ("status", &None) {
-        if target(options).contains('?') {
+        let is_named = target(&Ctl { all: false, ..options.clone() }).contains('?');
+        if is_named {
             print_error("status shows all groups and sources, whichever are named");
         }
-        return print_status(&node, false);
+        return print_status(&node, false, options.all || is_named);
     }
     node.idle_flags().for_each(print_error);
     match (options.act.as_str(), &options.series) {
@@ -169,7 +172,7 @@ fn wait(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
                 return ExitCode::SUCCESS;
             }
             Some(ActionProgress::GivenUp) => {
-                return fail("it was given up; the log of the node says more");
+                return fail("the node has abandoned the change; its log says why");
             }
             Some(ActionProgress::Elsewhere) => return fail("another node leads now: ask that one"),
             None => return fail("the group is not known any more"),
@@ -190,8 +193,8 @@ fn awaited(group: &Group, options: &Ctl) -> String {
     let thing = match (options.act.as_str(), group.wish.as_ref().and_then(|it| it.source.as_ref()))
     {
         ("handover", _) => "another node to take the lead".to_owned(),
-        (_, Some(source)) => format!("'{source}' to push, and to take the seat"),
-        (_, None) => "the endpoints to take the samples that were held".to_owned(),
+        (_, Some(source)) => format!("'{source}' to push, and to be promoted"),
+        (_, None) => "the storage to accept the buffered samples".to_owned(),
     };
     format!("{thing} in {}", table::describe_group(&group.tenant, &group.group))
 }
@@ -263,12 +266,17 @@ fn fetch_status(node: &AdminTarget<'_>) -> Result<(document::Status, Value), Str
         (200, Err(error)) if error.is_data() => {
             Err(format!("{admin} answers a status that can't be read: {error}"))
         }
-        (status, _) => Err(format!("{admin} answers {status}: {body:.200}")),
+        (401 | 403 | 503, _) => Err(format!("{admin} answers {}: {body:.200}", answer.status)),
+        (status, _) => Err(format!(
+            "{admin} is not Highlander's admin port: use the address of its --admin, not of --listen. It answers {status}: {body:.200}"
+        )),
     }
 }
 
 fn no_answer_message(admin: &str, error: &std::io::Error) -> String {
-    format!("no answer from the admin listener at {admin}: {error}; the node needs --admin")
+    format!(
+        "no answer from the admin listener at {admin}: {error}. Is Highlander running with --admin {admin}?"
+    )
 }
 
 fn fail(why: &str) -> ExitCode {
@@ -341,9 +349,9 @@ mod tests {
         assert_eq!(state("handover", "", &with("lead", "nobody".into())), ActionProgress::Open);
         let wanted = with("wish", json!({ "source": "y" }));
         let shown = |action, group| awaited(group, &options(action, None, "y"));
-        assert_eq!(shown("promote", &wanted), "'y' to push, and to take the seat in group 'a'");
+        assert_eq!(shown("promote", &wanted), "'y' to push, and to be promoted in group 'a'");
         assert!(
-            shown("promote", &a).contains("endpoints")
+            shown("promote", &a).contains("storage")
                 && shown("handover", &a).contains("another node")
         );
         let document = document::Status { groups: vec![a.clone(), b], ..Default::default() };

@@ -3,39 +3,64 @@
 use std::cmp::Reverse;
 use std::fmt::Write as _;
 
-use crate::admin::badges::Severity;
-use crate::admin::document::{Cluster, Endpoint, Group, Handover, LastHour, Loss, Reply, Status};
+use crate::admin::document::{
+    Cluster, Endpoint, Group, Handover, Health, LastHour, Loss, Reply, Status,
+};
 use crate::base::text::{counted, plain};
 use crate::base::time::Millis;
+use crate::incidents::kind::Severity;
 
-const HANDOVERS_SHOWN: usize = 10;
+const HISTORY_SHOWN: usize = 10;
+/// So many groups fit on a screen.
+const GROUPS_SHOWN: usize = 4;
 const LOSSES_SHOWN: usize = 10;
 /// Symbols of the last-hour timeline, least notable first. Each column shows the more notable of
 /// two cells.
 const TIMELINE_SYMBOLS: &str = " .=+?x";
 
 /// Renders the status as the output of `highlander status`.
-pub fn status_text(status: &Status) -> String {
-    let (mut out, Status { now, missing, verdict, wrong, cluster, hold, .. }) =
-        (String::new(), status);
-    // A present fault stands above a past loss.
-    let is_loss_first =
-        missing.present || verdict.as_ref().is_none_or(|it| it.severity == Severity::Well.name());
-    if is_loss_first {
-        line("", &missing.text, &mut out);
+pub fn status_text(status: &Status, shows_all: bool) -> String {
+    let (mut out, Status { now, cluster, hold, .. }) = (String::new(), status);
+    headline(status, &mut out);
+    health(&status.health, *now, &mut out);
+    losses(&status.losses, *now, &mut out);
+    history(status, &mut out);
+    let _ = writeln!(out, "\nhighlander {}, up for {}", text(&status.version), seconds(status.up));
+    samples(status, &mut out);
+    endpoints(&status.endpoints, &mut out);
+    groups(&status.groups, *now, shows_all, &mut out);
+    if let Some(Cluster { others, pages, .. }) = cluster {
+        let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
+        line("\nother nodes: ", &others, &mut out);
+        pages.iter().for_each(|it| line("  its sources: highlander status --admin ", it, &mut out));
     }
+    let _ =
+        writeln!(out, "\nbuffered: {} of {}", bytes(hold.bytes as u64), bytes(hold.limit as u64));
+    out
+}
+
+/// Appends the verdict, the open incidents, and whether anything is missing.
+fn headline(status: &Status, out: &mut String) {
+    let Status { now, missing, verdict, wrong, incidents, cluster, .. } = status;
     match verdict {
-        Some(verdict) => line("", &verdict.text, &mut out),
-        // A node of an earlier release has no verdict.
+        Some(verdict) => line("", &verdict.text, out),
+        // A node of an earlier release has no verdict, or no incidents.
         None if wrong.is_empty() => out.push_str("all is well\n"),
         None => {}
     }
-    wrong.iter().for_each(|it| line("wrong: ", it, &mut out));
-    if !is_loss_first {
-        line("", &missing.text, &mut out);
+    wrong.iter().filter(|_| incidents.is_empty()).for_each(|it| line("wrong: ", it, out));
+    for it in incidents.iter().filter(|it| it.end.is_none()) {
+        let node = it.node.as_ref().map(|node| format!("on node {node}: ")).unwrap_or_default();
+        let age = (it.times > 0 && now.saturating_sub(it.start) >= 1000)
+            .then(|| format!(" (for {})", since(*now, it.start)));
+        let text = format!("{node}{}{}", it.text, age.unwrap_or_default());
+        line(if it.is_fault() { "wrong: " } else { "note: " }, &text, out);
+        line("  to do: ", &it.remedy, out);
+        it.command.iter().for_each(|it| line("    ", it, out));
     }
-    line("", &missing.scope, &mut out);
-    status.notes.iter().for_each(|it| line("note: ", it, &mut out));
+    line("", &missing.text, out);
+    line("", &missing.scope, out);
+    status.notes.iter().for_each(|it| line("note: ", it, out));
     for node in cluster.iter().flat_map(|it| &it.unreported) {
         let _ = writeln!(
             out,
@@ -43,28 +68,74 @@ pub fn status_text(status: &Status) -> String {
             text(node)
         );
     }
-    let _ = writeln!(out, "\nhighlander {}, up for {}", text(&status.version), seconds(status.up));
-    samples(status, &mut out);
-    losses(&status.losses, *now, &mut out);
-    endpoints(&status.endpoints, &mut out);
-    let mut groups = Vec::from_iter(&status.groups);
-    groups.sort_by_key(|it| {
-        Reverse(
-            it.marks.first().and_then(|it| Severity::named(&it.severity)).unwrap_or(Severity::Well),
-        )
-    });
-    groups.iter().for_each(|it| group(it, *now, &mut out));
+}
+
+/// Appends the replicas, storages and nodes, each up or down.
+fn health(health: &Health, now: i64, out: &mut String) {
+    let all =
+        [("replica", &health.replicas), ("storage", &health.storages), ("node", &health.nodes)];
+    let mut rows = Vec::new();
+    for (noun, it) in all.iter().flat_map(|(noun, all)| all.iter().map(move |it| (noun, it))) {
+        let is_default = it.tenant.is_empty() && it.group.is_empty();
+        let place = if is_default {
+            String::new()
+        } else {
+            format!(" in {}", describe_group(&it.tenant, &it.group))
+        };
+        let age = or_dash(it.since.map(|at| since(now, at)));
+        rows.push([
+            noun.to_string(),
+            text(&it.name) + &place,
+            text(&it.state),
+            age,
+            text(&it.text),
+        ]);
+    }
+    if !rows.is_empty() {
+        out.push('\n');
+        table(["", "name", "state", "for", ""], rows.into_iter(), out);
+    }
+    if health.replicas_up + health.replicas_down > health.replicas.len() as u64 {
+        let _ = writeln!(
+            out,
+            "  replicas in all: {} up, {} down",
+            health.replicas_up, health.replicas_down
+        );
+    }
+}
+
+/// Appends the incidents that have ended, and the failovers.
+fn history(Status { incidents, handovers: all, now, .. }: &Status, out: &mut String) {
+    let ended = incidents.iter().filter_map(|it| Some((it, it.end?))).take(HISTORY_SHOWN);
+    let rows = Vec::from_iter(ended.map(|(it, end)| {
+        let times = if it.times > 1 { format!(", {} times", it.times) } else { String::new() };
+        [since(*now, end) + " ago", since(end, it.start), text(&it.title) + &times]
+    }));
+    if !rows.is_empty() {
+        out.push_str("\nresolved\n");
+        table(["ended", "lasted", "what"], rows.into_iter(), out);
+    }
+    handovers(all, *now, out);
+}
+
+/// Appends the groups, the worst first. Of many, those without trouble are only counted.
+fn groups(all: &[Group], now: i64, shows_all: bool, out: &mut String) {
+    let severity = |it: &Group| it.marks.first().and_then(|it| Severity::named(&it.severity));
+    let mut groups = Vec::from_iter(all);
+    groups.sort_by_key(|it| Reverse(severity(it)));
+    let troubled = all.iter().filter(|it| severity(it) > Some(Severity::Note)).count();
+    if !shows_all && all.len() > GROUPS_SHOWN {
+        groups.truncate(troubled.min(GROUPS_SHOWN));
+    }
+    groups.iter().for_each(|it| group(it, now, out));
     if groups.iter().flat_map(|it| &it.last_hour).any(|it| !it.sources.is_empty()) {
         out.push_str("\nlast hour: = stored, + filled in, . standby, x missing, ? nobody pushed\n");
     }
-    handovers(&status.handovers, *now, &mut out);
-    if let Some(Cluster { others, pages, .. }) = cluster {
-        let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
-        line("\nother nodes: ", &others, &mut out);
-        pages.iter().for_each(|it| line("  its sources: highlander status --admin ", it, &mut out));
+    if groups.len() < all.len() {
+        let (count, well) = (counted(all.len() as u64, "group"), all.len() - troubled);
+        let _ =
+            writeln!(out, "\n{count}: {troubled} in trouble, {well} well. Add --all to see each.");
     }
-    let _ = writeln!(out, "\nheld: {} of {}", bytes(hold.bytes as u64), bytes(hold.limit as u64));
-    out
 }
 
 /// Appends the summary of samples, and a table of the targets that standbys filled in most.
@@ -173,7 +244,15 @@ fn losses(losses: &[Loss], now: i64, out: &mut String) {
         it.acknowledged.iter().for_each(|_| out.push_str(", acknowledged"));
         let _ = writeln!(out, "\n    {}", text(&it.words));
         it.examples.iter().for_each(|it| line("    such as ", it, out));
-        it.repair.iter().for_each(|it| line("    to fill it in: ", it, out));
+        if let Some(command) = &it.repair {
+            let needs = it.repair_needs.as_deref().unwrap_or_default();
+            line(
+                "    ",
+                &format!("To fill it in from the replicas, run the next line. {needs}"),
+                out,
+            );
+            line("      ", command, out);
+        }
     }
 }
 
@@ -204,7 +283,7 @@ fn endpoints(endpoints: &[Endpoint], out: &mut String) {
             Vec::from_iter(endpoint.said.iter().map(|(code, count)| format!("{count} x {code}")));
         [text(&endpoint.name), text(&endpoint.addresses.join(", ")), queue, text(&said.join(", "))]
     });
-    table(["name", "addresses", "queue", "said"], rows, out);
+    table(["name", "addresses", "queue", "responses"], rows, out);
 }
 
 /// Appends a table of the recent failovers.
@@ -212,8 +291,8 @@ fn handovers(handovers: &[Handover], now: i64, out: &mut String) {
     if handovers.is_empty() {
         return;
     }
-    out.push_str("\nlast hand-overs\n");
-    let rows = handovers.iter().take(HANDOVERS_SHOWN).map(|it| {
+    out.push_str("\nfailovers\n");
+    let rows = handovers.iter().take(HISTORY_SHOWN).map(|it| {
         [
             since(now, it.at) + " ago",
             describe_group(&it.tenant, &it.group),
@@ -325,8 +404,17 @@ mod tests {
             "cluster": { "settled": true, "others": [] },
         });
         let expected = "\
-No loss is known
 all is well
+No loss is known
+
+losses, 1 of 1
+  group 'g': rejected, from 1m30s ago to 1m20s ago, 5 samples
+    endpoint 'e' answers 400: \\u{202e}
+    such as {a=\"b\"}
+
+failovers
+  when      group                    from -> to  reason  bridged  replayed  skipped  lost
+  1m0s ago  group 'g' of tenant 't'  b -> a      weight  0.0s     3         4        0
 
 highlander 1, up for 1h0m0s
 This is a trial: nothing is stored.
@@ -335,13 +423,8 @@ A standby has filled in 2 scrapes.
   target         group              scrapes  last
   node / h:9100  the default group  2        5.0s ago
 
-losses, 1 of 1
-  group 'g': rejected, from 1m30s ago to 1m20s ago, 5 samples
-    endpoint 'e' answers 400: \\u{202e}
-    such as {a=\"b\"}
-
 endpoints
-  name  addresses   queue   said
+  name  addresses   queue   responses
   e     10.0.0.3:1  direct  7 x 2xx, 1 x 5xx
 
 group 'g': led here, steady, pinned, 'b' is to be promoted and pinned
@@ -356,17 +439,30 @@ group 'g': led here, steady, pinned, 'b' is to be promoted and pinned
 
 last hour: = stored, + filled in, . standby, x missing, ? nobody pushed
 
-last hand-overs
-  when      group                    from -> to  reason  bridged  replayed  skipped  lost
-  1m0s ago  group 'g' of tenant 't'  b -> a      weight  0.0s     3         4        0
-
 other nodes: none
 
-held: 1.0 MiB of 512.0 MiB
+buffered: 1.0 MiB of 512.0 MiB
 ";
         assert_eq!(
-            status_text(&serde_json::from_value(document).expect("missing fields have defaults")),
+            status_text(
+                &serde_json::from_value(document).expect("missing fields have defaults"),
+                false
+            ),
             expected
         );
+    }
+
+    #[test]
+    fn of_a_hundred_groups_only_the_troubled_one_is_shown_unless_all_are_asked_for() {
+        let mut status = Status { groups: vec![Group::default(); 100], ..Status::default() };
+        status.groups[70] =
+            serde_json::from_value(json!({ "group": "sick", "marks": [{ "severity": "wrong" }] }))
+                .expect("a group");
+        let [short, long] = [false, true].map(|all| status_text(&status, all));
+        assert!(
+            short.contains("'sick'") && short.contains("100 groups: 1 in trouble, 99 well"),
+            "{short}"
+        );
+        assert_eq!([&short, &long].map(|it| it.matches("led by").count()), [1, 100]);
     }
 }

@@ -118,6 +118,12 @@ impl GroupValues {
             && clients().all(|it| it.targets_of_own(value).is_none())
     }
 
+    /// Returns whether a group is named after a sender's own value, and not by `highlander_group`.
+    pub fn is_own(&self, tenant: &[u8], value: &[u8]) -> bool {
+        let mut clients = self.tenants.get(tenant).into_iter().flat_map(|it| it.clients.values());
+        clients.any(|it| it.targets_of_own(value).is_some())
+    }
+
     /// Forgets what has expired. Beyond the limit, the tenants with the most entries begin anew.
     fn sweep(&mut self, now: Millis) {
         if self.entries <= ENTRIES_MAX && now.since(self.swept_at) < SWEEP_INTERVAL {

@@ -40,13 +40,13 @@ impl RefusalLog {
         }
     }
 
-    /// Returns the reasons for which requests are being refused persistently.
-    pub fn reportable_reasons(&self, now: Millis) -> Vec<Refusal> {
+    /// Returns the reasons for which requests are being refused persistently, each with its latest time.
+    pub fn reportable_reasons(&self, now: Millis) -> Vec<(Refusal, Millis)> {
         let periods = self.0.load();
         periods
             .iter()
             .filter(|period| period.is_reportable(now))
-            .map(|period| period.reason)
+            .map(|period| (period.reason, period.last_refused_at))
             .collect()
     }
 }
@@ -81,7 +81,7 @@ mod tests {
     fn reportable_reasons(refusals: &[(Refusal, u64)], now: u64) -> Vec<Refusal> {
         let log = RefusalLog::default();
         refusals.iter().for_each(|(reason, at)| log.on_refused(*reason, Millis(at * 1000)));
-        log.reportable_reasons(Millis(now * 1000))
+        log.reportable_reasons(Millis(now * 1000)).into_iter().map(|it| it.0).collect()
     }
 
     #[test]

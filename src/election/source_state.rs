@@ -422,11 +422,15 @@ impl SourceState {
         }
     }
 
+    /// Returns when the source last appeared or came back. `None` while it is lost.
+    pub fn live_since(&self) -> Option<Millis> {
+        // Relaxed: see `on_checked`.
+        Some(Millis(self.live_since.load(Ordering::Relaxed))).filter(|it| it.0 > 0)
+    }
+
     /// Returns whether the source has been back for less than `delay`.
     pub fn awaits_failback(&self, delay: Millis, now: Millis) -> bool {
-        // Relaxed: see `on_checked`.
-        let since = Some(Millis(self.live_since.load(Ordering::Relaxed))).filter(|it| it.0 > 0);
-        now.since(since.unwrap_or(now)) < delay
+        now.since(self.live_since().unwrap_or(now)) < delay
     }
 
     /// Returns whether the source has been silent for longer than its timeout.

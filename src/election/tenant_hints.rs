@@ -190,6 +190,10 @@ impl DestinationLog {
 }
 
 impl Destination {
+    pub fn path(&self) -> &[u8] {
+        self.target.split(|it| *it == b'?').next().unwrap_or_default()
+    }
+
     /// Lists the parts in which two targets differ. Empty if they were never in use at the same
     /// time.
     pub fn differences(&self, other: &Destination) -> BTreeSet<Difference> {

@@ -54,7 +54,7 @@ use crate::runtime::waker::CoreWaker;
 use crate::tls::ClientTls;
 use crate::tls::fault::TlsFault;
 use crate::upstream::conn::{ConnPool, EndpointId};
-use crate::upstream::endpoint::{Endpoints, LastError, LogRateLimit, SendContext, Traffic};
+use crate::upstream::endpoint::{Endpoints, LastError, SendContext, Traffic};
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Head, HeadError};
@@ -109,8 +109,6 @@ pub struct Core {
     pub password_checks: PendingChecks,
     /// When each kind of TLS handshake error was last logged.
     pub tls_faults_logged: RefCell<HashMap<Discriminant<TlsFault>, Millis>>,
-    /// Anybody can send a wrong password, so requests that are turned away are logged sparingly.
-    pub turned_away_log_limit: LogRateLimit,
     /// Nodes of an earlier release that can't read zstd, and when they last refused it.
     pub zstd_refused_by: RefCell<HashMap<SocketAddr, Millis>>,
     /// The decoder and encoder for bodies that the event loop handles itself.

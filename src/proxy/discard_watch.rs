@@ -9,8 +9,8 @@ use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::promotion::Candidate;
 use crate::election::source::SourceId;
+use crate::incidents::loss_list::{Loss, LossCause};
 use crate::ledger::io::context::{LedgerContext, Moment};
-use crate::upstream::loss_list::{Loss, LossCause};
 
 /// Tracks which discarded requests of one seat the promoted source has matched.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::base::limits::{PAUSE_HISTORY_MIN, RESTART_PROMOTION_GRACE};
 use crate::base::time::{Millis, UnixMillis};
-use crate::election::clock_offset::{ClockOffset, describe_clock_skew};
+use crate::election::clock_offset::ClockOffset;
 use crate::election::expiry::{Expiry, PauseHistory, Presence};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Cause, GroupView, NodeRole};
@@ -45,17 +45,11 @@ struct SourceHistory {
     pauses: PauseHistory,
     /// How far the source's sample timestamps are ahead of this node's clock.
     clock: ClockOffset,
-    /// A warning about this source's clock has been logged.
-    is_skew_logged: bool,
 }
 
 impl SourceHistory {
     fn new(last_heard: Millis) -> SourceHistory {
-        SourceHistory {
-            pauses: PauseHistory::new(last_heard),
-            clock: ClockOffset::default(),
-            is_skew_logged: false,
-        }
+        SourceHistory { pauses: PauseHistory::new(last_heard), clock: ClockOffset::default() }
     }
 }
 
@@ -190,19 +184,6 @@ impl GroupMonitor {
             }
         }
         group.set_lost_standby(self.standby_tracker.on_tick(live, known, now));
-    }
-
-    /// Returns the sources whose clock has become skewed (with a description) or has recovered
-    /// (`None`) since the last call.
-    pub fn take_clock_changes(&mut self) -> Vec<(SourceId, Option<String>)> {
-        let mut news = Vec::new();
-        for (source, history) in &mut self.histories {
-            let fault = history.clock.offset_ms().and_then(describe_clock_skew);
-            if std::mem::replace(&mut history.is_skew_logged, fault.is_some()) != fault.is_some() {
-                news.push((*source, fault));
-            }
-        }
-        news
     }
 
     /// Publishes how long each source may be silent before it counts as lost, on this node and on

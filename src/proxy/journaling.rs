@@ -333,10 +333,7 @@ fn report_hold_dir(core: &Core) {
     }
 }
 
-/// Records an error for the status, and logs it unless there has been another recently.
+/// Records an error, from which the admin listener makes an incident.
 fn report_error(core: &Core, last_error: &LastError, text: String) {
-    if last_error.recent(core.now()).is_none() {
-        core.log.warn(&format!("{text} ({})", core.name));
-    }
     last_error.note(core.now(), || text);
 }

@@ -11,6 +11,7 @@ use crate::base::limits::REPLAY_DENIED_MAX;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::source::GroupId;
+use crate::incidents::loss_list::{Loss, LossCause};
 use crate::ledger::attempt::Attempt;
 use crate::ledger::group_ledger::{Answer, DenialTimeout};
 use crate::ledger::io::driver::{LedgerDriver, Outgoing};
@@ -22,7 +23,6 @@ use crate::proxy::queueing::{Appender, Queueing};
 use crate::runtime::metrics::Counter;
 use crate::runtime::planted_panic::panic_if_planted;
 use crate::upstream::endpoint::{Endpoint, Recipient, WaitingPlace};
-use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::outcome::{LimitKind, Outcome};
 use crate::upstream::redelivery::{FailedAttempt, Redelivery, UndeliverableReason};
 use crate::wire::http::reply::Refusal;
@@ -157,7 +157,7 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     let written = core.with_reader(place, move |reader| reader.write(&held, None, &content)).await;
     // This should not fail: the body was decoded on arrival, and we wrote the head ourselves.
     let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
-        let message = "a held request can't be written again: has a reload lowered --max-decoded?";
+        let message = "a buffered request can't be encoded: has a reload lowered --max-decoded?";
         let loss = Loss::new(LossCause::Dropped, message.into(), core.clock.unix_now());
         core.ledgers.context.losses.add(Loss {
             group: Some(group.name.labels()),

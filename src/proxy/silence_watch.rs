@@ -12,9 +12,9 @@ use crate::election::group_state::{GroupState, Retention, Silence};
 use crate::election::group_values::TARGETS_SHOWN_AFTER;
 use crate::election::group_view::NodeRole;
 use crate::election::source::GroupName;
+use crate::incidents::assumptions::Ground;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::registry::LedgerRegistry;
-use crate::upstream::assumptions::Ground;
 
 /// While memory is short, each health tick evicts one in so many spare groups. Their memory is
 /// free only afterwards, so evicting all would overshoot.

@@ -25,12 +25,12 @@ use crate::election::identity::{IdentityConfig, IdentityMode, SenderInfo, Source
 use crate::election::replica_values::{Sender, SenderContext};
 use crate::election::source::{GroupName, Payload, SourceName, Weight};
 use crate::election::source_state::{SenderReaction, SourceState};
+use crate::incidents::loss_list::GroupLabels;
 use crate::ledger::io::driver::Path;
 use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::core::{Core, LastRelayToken};
 use crate::runtime::metrics::Counter;
 use crate::upstream::known_sources::SourceNames;
-use crate::upstream::loss_list::GroupLabels;
 use crate::wire::http::credentials::{CredentialReader, Credentials};
 use crate::wire::http::head::{Head, Parameters, Persistence};
 use crate::wire::http::reply::Refusal;
@@ -602,8 +602,9 @@ impl SourceResolver {
             self.core.handle.counters.add(Counter::WeightsUnreadable, 1);
         }
         let bad_weight = || {
-            has_bad_weight
-                .then(|| "'highlander_weight' is no number from 0 on, and counts as 0".into())
+            has_bad_weight.then(|| {
+                "'highlander_weight' is not a whole number of at least 0, and counts as 0".into()
+            })
         };
         self.odd_parameter.replace(odd_parameter::find(head.target).or_else(bad_weight));
         let group = GroupName { tenant: tenant.into(), group };

@@ -1,5 +1,4 @@
-//! The timer thread. Every 100 ms it wakes all cores and has the election check every group. It
-//! also reports stalled cores.
+//! The timer thread. Every 100 ms it wakes all cores and has the election check every group.
 
 use std::collections::HashMap;
 use std::io;
@@ -10,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::base::limits::{
-    CORE_STUCK, SENDER_BACKLOG_MAX, STALL_THRESHOLD, TICK_100MS, UNCONNECTED_STANDBY_TTL,
+    SENDER_BACKLOG_MAX, STALL_THRESHOLD, TICK_100MS, UNCONNECTED_STANDBY_TTL,
 };
 use crate::base::time::Millis;
 use crate::election::group_state::{GroupRegistry, GroupState};
@@ -69,7 +68,6 @@ impl Ticker {
 
     fn run(mut self, stopped: &Receiver<()>) {
         let mut monitors = HashMap::new();
-        let mut missed = vec![false; self.cores.len()];
         let mut next_tick = self.clock.now().after(self.settings.tick);
         let mut last_core_tick = self.clock.now();
         let mut distrust_until = Millis(0);
@@ -97,7 +95,6 @@ impl Ticker {
             if is_tick {
                 next_tick = now.after(self.settings.tick);
                 self.state_file.iter_mut().for_each(StateFileThread::request_update);
-                self.check_cores(&mut missed, now);
             }
         }
         self.state_file.into_iter().for_each(StateFileThread::stop);
@@ -138,7 +135,6 @@ impl Ticker {
             monitor.update(group, &self.settings, now);
             if is_tick {
                 monitor.publish_silence_limits(group, &self.settings.expiry);
-                self.log_clocks(group, monitor);
                 if may_elect {
                     monitor.publish_lost_standby((group, &self.groups), &self.settings.expiry, now);
                 }
@@ -162,17 +158,6 @@ impl Ticker {
             self.groups.forget_unused();
             self.ledgers.forget_unused();
             return_free_memory();
-        }
-    }
-
-    /// Logs each source whose clock has become skewed, or is correct again.
-    fn log_clocks(&self, group: &GroupState, monitor: &mut GroupMonitor) {
-        for (source, fault) in monitor.take_clock_changes() {
-            let Some(name) = group.source_name(source) else { continue };
-            let fault = fault.unwrap_or_else(|| "is right again".into());
-            let group = String::from_utf8_lossy(&group.name.group);
-            let group = group.escape_debug();
-            self.log.warn(&format!("the clock of source '{name}' {fault} (group '{group}')"));
         }
     }
 
@@ -213,7 +198,7 @@ impl Ticker {
             let group = String::from_utf8_lossy(&group.name.group);
             let group = group.escape_debug();
             self.log.warn(&format!(
-                "what an operator wants did not come about (source '{name}', group '{group}')"
+                "an operator's command has timed out (source '{name}', group '{group}')"
             ));
             return None;
         }
@@ -255,27 +240,6 @@ impl Ticker {
                 && !source.was_inherited_within(span, now)
                 && candidate.map_or_else(is_no_candidate, is_over)
         });
-    }
-
-    /// Logs cores that have stalled or recovered. A hung event loop would be visible nowhere else.
-    fn check_cores(&self, missed: &mut [bool], now: Millis) {
-        for (core, missed) in self.cores.iter().zip(missed) {
-            // Cores that have shut down no longer tick.
-            if core.stops_at().is_some() {
-                continue;
-            }
-            // Relaxed: the timestamp guards no other data.
-            let last_tick = Millis(core.load.last_tick.load(Ordering::Relaxed));
-            let is_missed = now.since(last_tick) >= CORE_STUCK;
-            if std::mem::replace(missed, is_missed) == is_missed {
-                continue;
-            }
-            let (number, silence) = (core.index, now.since(last_tick));
-            match is_missed {
-                true => self.log.error(&format!("core {number} has not moved for {silence}")),
-                false => self.log.warn(&format!("core {number} moves again")),
-            }
-        }
     }
 }
 

@@ -155,7 +155,6 @@ fn new_core(
         password_checker: start.password_checker,
         password_checks,
         tls_faults_logged: RefCell::default(),
-        turned_away_log_limit: Default::default(),
         zstd_refused_by: RefCell::default(),
         conn_pool: ConnPool::default(),
         name: format!("core {}", handle.index),
@@ -256,7 +255,7 @@ fn start_sender(core: &Rc<Core>, unstarted: UnstartedSender) {
     let task = match unstarted.begin(core.driver) {
         Ok(task) => task,
         Err(error) => {
-            let what = format!("queue of endpoint '{name}' is not sent from: {error}");
+            let what = format!("queue of endpoint '{name}' can't start sending: {error}");
             return core.log.error(&what);
         }
     };

@@ -48,6 +48,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         log_format,
         log_level,
         cluster,
+        endpoints_file: _,
         warnings: _,
         odd_settings: _,
     } = before;
@@ -107,7 +108,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
     let mut changes = ConfigChanges::default();
     if moves_groups(source_rules, &now.recognition.source_rules) {
         let what =
-            "which rules give a group, and what stands before them, can't change while it runs";
+            "rules that set a group, and the rules before them, can't change without a restart";
         changes.faults.push(format!("sources: {what}: restart"));
     }
     let fixed = fixed.into_iter().chain(cluster_changes(cluster.as_ref(), now.cluster.as_ref()));

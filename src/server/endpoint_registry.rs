@@ -141,12 +141,7 @@ impl EndpointRegistry {
             _ => ResolvedAddresses::start("endpoint", host, port, log),
         };
         let start = |IssuerSetting { issuer, tls, proxies }| {
-            CredentialRenewer::start(
-                &setting.name,
-                (issuer, tls_for_host(tls), proxies),
-                clock,
-                log,
-            )
+            CredentialRenewer::start((issuer, tls_for_host(tls), proxies), clock)
         };
         let credentials = match before {
             // Reuse the credentials, so that a reload works while the issuer is down.

@@ -21,9 +21,9 @@ use std::time::UNIX_EPOCH;
 
 use crate::base::limits::FAILED_STARTS_MAX;
 use crate::base::time::{Millis, UnixMillis};
+use crate::incidents::loss_list::{Loss, LossCause};
 use crate::journal::io::hold_dir::is_segment_name;
 use crate::runtime::log::{Log, local_time};
-use crate::upstream::loss_list::{Loss, LossCause};
 
 const COUNT_FILE: &str = "failed-starts";
 const ASIDE_FOLDER: &str = "set-aside";

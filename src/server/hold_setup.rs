@@ -82,7 +82,7 @@ impl HoldSetup {
         });
         Ok(opened.unwrap_or_else(|why| {
             log.warn(&format!(
-                "there is no hold directory ({why}), so a restart loses the held samples: set --hold-dir"
+                "there is no hold directory ({why}), so a restart loses the buffered samples. Set --hold-dir to a writable directory"
             ));
             HoldSetup { why_missing: Some(why), ..HoldSetup::default() }
         }))

@@ -185,7 +185,9 @@ fn lock(path: &Path) -> io::Result<LockedDir> {
         match LockedDir::open(path) {
             Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
             Err(_) if begun.elapsed() < UNLOCK_TIMEOUT => std::thread::sleep(UNLOCK_TIMEOUT / 100),
-            Err(_) => return Err(io::Error::other("another process has this one's directory")),
+            Err(_) => {
+                return Err(io::Error::other("another Highlander process is using the directory"));
+            }
             locked => return locked,
         }
     }

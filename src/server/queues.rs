@@ -185,7 +185,7 @@ impl ActiveQueue {
         // last.
         if let Err(error) = self.sender.stop(deadline) {
             let name = &self.endpoint.name;
-            log.error(&format!("queue of endpoint '{name}' is sent from no more: {error}"));
+            log.error(&format!("queue of endpoint '{name}' has stopped sending: {error}"));
         }
         self.running.stop();
     }

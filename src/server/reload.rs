@@ -94,6 +94,7 @@ impl Reloader {
                     log.warn(&warning);
                 }
                 admin_state.odd_settings.store(Arc::new(ready.config.odd_settings.clone()));
+                admin_state.repair_settings.store(Arc::new(ready.config.repair_settings()));
                 let said = self.apply(&mut state, ready);
                 admin_state.reloads.update(|it| it.on_applied(admin_state.clock.unix_now()));
                 log.info(&format!("configuration read again for {who}: {said}"));
@@ -159,7 +160,7 @@ impl Reloader {
     fn check_running(&self) -> Result<(), Vec<String>> {
         // Relaxed: see `end`.
         match self.is_ending.load(Ordering::Relaxed) {
-            true => Err(vec!["it is about to end".to_owned()]),
+            true => Err(vec!["this node is shutting down".to_owned()]),
             false => Ok(()),
         }
     }
@@ -276,7 +277,9 @@ impl Reloader {
         match closer.spawn(move || reloader.close(&name)) {
             Ok(thread) => state.closing.push(thread),
             // The queue stays open until the end.
-            Err(error) => self.admin_state.log.warn(&format!("a queue finds no thread: {error}")),
+            Err(error) => {
+                self.admin_state.log.warn(&format!("can't start a thread for a queue: {error}"))
+            }
         }
         state.closing.retain(|thread| !thread.is_finished());
     }
@@ -411,5 +414,5 @@ fn notify_cores(cores: &[Arc<CoreHandle>], settings: &Arc<CoreSettings>) -> Vec<
 
 /// Refuses every reload, for servers that were started without a file or flags.
 pub fn not_reloadable() -> ReadConfig {
-    Box::new(|_| Err(vec!["it was not started with a configuration that can be read again".into()]))
+    Box::new(|_| Err(vec!["this process has no configuration file to reload".into()]))
 }

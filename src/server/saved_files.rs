@@ -18,8 +18,8 @@ use crate::base::time::Millis;
 use crate::election::group_state::GroupRegistry;
 use crate::election::group_values::GroupValues;
 use crate::election::group_values::saved::Saved;
+use crate::incidents::loss_list::{Loss, LossList};
 use crate::runtime::log::Log;
-use crate::upstream::loss_list::{Loss, LossList};
 
 pub const LOSSES_FILE: &str = "losses.json";
 pub const GROUPS_FILE: &str = "groups.json";

@@ -45,7 +45,7 @@ impl fmt::Display for StartError {
                 write!(f, "can't bind --cluster-bind {address}: {error}")
             }
             StartError::HoldDir(dir, error) if error.kind() == io::ErrorKind::WouldBlock => {
-                write!(f, "--hold-dir {}: another process has it", dir.display())
+                write!(f, "--hold-dir {}: another Highlander process is using it", dir.display())
             }
             StartError::HoldDir(dir, error) => write!(f, "--hold-dir {}: {error}", dir.display()),
             StartError::Lease(error) => write!(f, "--cluster-lease: {error}"),
@@ -55,7 +55,7 @@ impl fmt::Display for StartError {
             StartError::Queue(dir, OpenError::Disk(error))
                 if error.kind() == io::ErrorKind::WouldBlock =>
             {
-                write!(f, "queue {}: another process has it", dir.display())
+                write!(f, "queue {}: another Highlander process is using it", dir.display())
             }
             StartError::Queue(dir, error) => write!(f, "queue {}: {error}", dir.display()),
         }

@@ -37,7 +37,7 @@ pub fn of(config: &Config) -> ThreadSettings {
 pub fn descriptor_warning(config: &Config) -> Option<String> {
     let (fit, wanted) = (connections_that_fit(config), config.connections_max);
     let warning =
-        || format!("{fit} connections in place of {wanted}: the limit of open files is low");
+        || format!("max connections lowered from {wanted} to {fit}; raise ulimit -n to allow more");
     (fit < wanted).then(warning)
 }
 

@@ -65,7 +65,7 @@ impl TlsFault {
             }
             CertificateError::BadEncoding => TlsFault::BadCertificate("can't be read"),
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-                TlsFault::BadCertificate("is made out for another use")
+                TlsFault::BadCertificate("is not issued for this use")
             }
             CertificateError::UnsupportedSignatureAlgorithmContext { .. }
             | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
@@ -84,18 +84,22 @@ impl TlsFault {
     pub fn describe(self, who: &str) -> String {
         match self {
             TlsFault::NotTls => format!("{who} does not speak TLS"),
-            TlsFault::NothingInCommon => format!("{who} speaks no TLS that we speak"),
-            TlsFault::UnknownIssuer => {
-                format!("{who}'s certificate is not trusted: nobody known has signed it")
+            TlsFault::NothingInCommon => {
+                format!("{who} offers no TLS version or cipher that Highlander supports")
             }
-            TlsFault::WrongName => format!("{who}'s certificate is made out to another name"),
+            TlsFault::UnknownIssuer => {
+                format!("{who}'s certificate is not trusted: it is signed by an unknown CA")
+            }
+            TlsFault::WrongName => format!("{who}'s certificate is issued for another host name"),
             TlsFault::Expired => format!("{who}'s certificate has expired"),
             TlsFault::NotYetValid => format!("{who}'s certificate is not valid yet"),
             TlsFault::BadCertificate(how) => format!("{who}'s certificate {how}"),
             TlsFault::Refused(alert) => format!("{who} refuses the TLS connection: {alert:?}"),
             TlsFault::Closed => format!("{who} closes the connection in the TLS handshake"),
             TlsFault::Slow => format!("{who} took too long for the TLS handshake"),
-            TlsFault::Truncated => format!("{who} closed the connection without an end of TLS"),
+            TlsFault::Truncated => {
+                format!("{who} closed the connection without a TLS close_notify")
+            }
             TlsFault::Broken => format!("{who}'s TLS is broken"),
         }
     }
@@ -117,12 +121,12 @@ mod tests {
     fn the_log_says_what_is_to_be_mended() {
         let of = |error| TlsFault::of(&rustls::Error::InvalidCertificate(error), true).to_string();
         let cases = [
-            (of(CertificateError::UnknownIssuer), "nobody known"),
-            (of(CertificateError::BadSignature), "nobody known"),
+            (of(CertificateError::UnknownIssuer), "unknown CA"),
+            (of(CertificateError::BadSignature), "unknown CA"),
             (of(CertificateError::Expired), "has expired"),
             (of(CertificateError::NotValidYet), "not valid yet"),
-            (of(CertificateError::NotValidForName), "another name"),
-            (of(CertificateError::InvalidPurpose), "for another use"),
+            (of(CertificateError::NotValidForName), "another host name"),
+            (of(CertificateError::InvalidPurpose), "for this use"),
             (
                 TlsFault::Refused(AlertDescription::CertificateRequired).to_string(),
                 "refuses the TLS connection: CertificateRequired",

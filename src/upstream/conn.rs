@@ -10,7 +10,7 @@
 //! writes as much of both as fits in one system call. A contiguous request is left to io_uring,
 //! which batches the writes of several connections.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
@@ -32,8 +32,7 @@ use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::base::limits::{
-    BUFFER_BYTES, ENDPOINTS_EVER_MAX, FIRST_READ_BYTES, HEAD_BYTES_MAX, UPSTREAM_IDLE,
-    UPSTREAM_IDLE_MAX,
+    BUFFER_BYTES, FIRST_READ_BYTES, HEAD_BYTES_MAX, UPSTREAM_IDLE, UPSTREAM_IDLE_MAX,
 };
 use crate::base::time::Millis;
 use crate::runtime::driver::DriverKind;
@@ -370,24 +369,9 @@ fn with_room(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 /// Idle connections by destination, the most recently used last.
+#[derive(Default)]
 pub struct ConnPool {
     idle: RefCell<HashMap<Destination, Vec<(Millis, UpstreamConn)>>>,
-    /// State of each endpoint by its [`EndpointId`].
-    health: Box<[Cell<EndpointHealth>]>,
-}
-
-/// State of an endpoint as it was last logged.
-#[derive(Clone, Copy, Default)]
-struct EndpointHealth {
-    is_failing: bool,
-    tls: Option<TlsFault>,
-}
-
-impl Default for ConnPool {
-    fn default() -> Self {
-        let health = (0..ENDPOINTS_EVER_MAX).map(|_| Cell::default()).collect();
-        ConnPool { idle: RefCell::default(), health }
-    }
 }
 
 impl ConnPool {
@@ -440,18 +424,6 @@ impl ConnPool {
 
     pub fn close_all(&self) {
         self.idle.borrow_mut().clear();
-    }
-
-    /// Records whether an endpoint is failing, and its TLS error if any. Returns whether that is a
-    /// change, so that it is logged once and not per request.
-    pub fn record_health(&self, id: EndpointId, is_failing: bool, tls: Option<TlsFault>) -> bool {
-        let cell = &self.health[id.0];
-        let logged = cell.get();
-        let is_news =
-            logged.is_failing != is_failing || tls.is_some_and(|tls| logged.tls != Some(tls));
-        let tls = if is_failing { tls.or(logged.tls) } else { None };
-        cell.set(EndpointHealth { is_failing, tls });
-        is_news
     }
 }
 
@@ -533,23 +505,6 @@ mod tests {
                 assert!(came == [head.clone(), body].concat(), "{choice:?}: {length}");
             }
         }
-    }
-
-    #[test]
-    fn a_fault_of_tls_is_news_once_and_again_when_it_was_gone() {
-        let pool = ConnPool::default();
-        let note = |is_failing, tls| pool.record_health(EndpointId(1), is_failing, tls);
-        let (expired, other) = (Some(TlsFault::Expired), Some(TlsFault::WrongName));
-        assert!(!note(false, None));
-        assert!(note(true, None), "unreachable");
-        assert!(note(true, expired), "that says more");
-        assert!(!note(true, None) && !note(true, expired));
-        assert!(note(true, other) && note(false, None));
-        assert!(note(true, other));
-        assert!(
-            !pool.record_health(EndpointId(0), false, None),
-            "of another endpoint nothing is known"
-        );
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::base::limits::RETRY_AFTER_MAX;
 use crate::base::source_key::SourceKey;
 use crate::base::text::counted;
 use crate::credentials::credential::hide;
+use crate::incidents::loss_list::{Loss, LossCause};
 use crate::runtime::metrics::{AnswerClass, Counter};
 use crate::upstream::conn::{Destination, UpstreamConn};
 use crate::upstream::endpoint::{Endpoint, Recipient, SendContext};
@@ -26,7 +27,6 @@ use crate::upstream::exchange::{
     write_status,
 };
 use crate::upstream::hop::Hop;
-use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::outcome::Outcome;
 use crate::upstream::relabelling::RelabelError;
 use crate::upstream::{redirect, renewal};
@@ -125,16 +125,10 @@ impl Delivery {
     }
 
     /// Completes a delivery from its first result: after a 5xx it resends without invalid series.
-    /// Then it logs the outcome.
     async fn completed(mut self, request: &WriteRequest, to: Recipient<'_>) -> Delivery {
         if self.code() >= Some(500) {
             // Boxed to keep the future of the common case small.
             self = Box::pin(self.without_invalid_series(request, to)).await;
-        }
-        match (&self.response, self.outcome) {
-            (Some((conn, answer)), _) => exchange::log_answer(to.context, to.id, conn, answer),
-            (None, Outcome::StoredChanged) => exchange::log_taken(to.context, to.id),
-            (None, _) => {}
         }
         self
     }
@@ -408,9 +402,12 @@ impl Recipient<'_> {
                 );
             }
         }
-        if write_status(&conn, &answer) != WriteStatus::Taken {
-            self.endpoint().last_error.note(self.context.now(), || error_message(&conn, &answer));
-        }
+        let last = match write_status(&conn, &answer) {
+            WriteStatus::Taken => return Ok((conn, answer)),
+            WriteStatus::Rejected => &self.endpoint().history.last_rejection,
+            _ => &self.endpoint().last_error,
+        };
+        last.note(self.context.now(), || error_message(&conn, &answer));
         Ok((conn, answer))
     }
 

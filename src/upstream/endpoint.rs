@@ -16,6 +16,8 @@ use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::credentials::io::renewer::CredentialRenewer;
 use crate::credentials::io::watched::Watched;
+use crate::incidents::loss_list::{Loss, LossCause, LossList};
+use crate::incidents::tracker::QUIET;
 use crate::runtime::clock::{BusyOrIdleWait, Clock, DeadlineSlot};
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::driver::DriverKind;
@@ -25,7 +27,6 @@ use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;
 use crate::upstream::conn::{ConfigVersion, ConnPool, Destination, EndpointId};
 use crate::upstream::known_sources::KnownSources;
-use crate::upstream::loss_list::{Loss, LossCause, LossList};
 use crate::upstream::redirect_servers::Redirects;
 use crate::upstream::relabelling::Relabelling;
 use crate::wire::http::forward_proxy::WayOut;
@@ -131,6 +132,11 @@ impl LastError {
         }
     }
 
+    /// Returns the time and the message of the latest error.
+    pub fn last(&self) -> Option<Arc<(Millis, String)>> {
+        self.0.load_full()
+    }
+
     /// Returns the error message, unless it is older than [`ERROR_SHOWN_FOR`].
     pub fn recent(&self, now: Millis) -> Option<String> {
         let noted = self.0.load();
@@ -150,8 +156,8 @@ pub struct AnswerHistory {
     pub waiting: WaitingRequests,
     pub invalid_series_log_limit: LogRateLimit,
     pub rejection_log_limit: LogRateLimit,
-    /// The current run of error responses, of which only the start and the end are logged.
-    pub refusals: ErrorStreak,
+    /// The latest final rejection. It is a fault only if samples are lost by it.
+    pub last_rejection: LastError,
     /// The latest request that went without the endpoint's credentials or relabelling, for the status' notes.
     pub last_remark: LastError,
 }
@@ -192,62 +198,6 @@ impl UnsupportedFormat {
     /// Clears the mark, so that the format is tried again.
     pub fn end(&self) {
         self.until.fetch_min(1, Ordering::Relaxed);
-    }
-}
-
-/// A streak ends with the first accepted request at least this long after the last error.
-const QUIET: Millis = Millis(10_000);
-/// The longer quiet period that ends a streak of errors if it began within this time of the
-/// previous streak. One bad sample in every scrape then makes a single streak.
-const QUIET_AFTER_RELAPSE: Millis = Millis(300_000);
-
-/// A run of error responses from an endpoint, of which only the start and the end are logged. A
-/// storage that refuses every tenth request must not flood the log, so a streak ends only after a
-/// quiet period.
-///
-/// All accesses are relaxed: a race between two cores costs a log line or a count.
-#[derive(Debug, Default)]
-pub struct ErrorStreak {
-    /// One bit for each status already logged in this streak. 0 if there is no streak.
-    statuses: AtomicU64,
-    count: AtomicU64,
-    first_error_at: AtomicU64,
-    last_error_at: AtomicU64,
-    /// How long there must be no error before a success ends the streak.
-    quiet_period_ms: AtomicU64,
-}
-
-impl ErrorStreak {
-    /// Records an error response. Returns whether its status is new in this streak, and so should
-    /// be logged.
-    pub fn on_refused(&self, status: u16, now: Millis) -> bool {
-        let bit = 1 << (status % 100 % 32 + if status < 500 { 0 } else { 32 });
-        let last_error_at = Millis(self.last_error_at.swap(now.0, Ordering::Relaxed));
-        self.count.fetch_add(1, Ordering::Relaxed);
-        let before = self.statuses.fetch_or(bit, Ordering::Relaxed);
-        if before == 0 {
-            let is_relapse =
-                last_error_at != Millis(0) && now.since(last_error_at) < QUIET_AFTER_RELAPSE;
-            let quiet_period_ms = if is_relapse { QUIET_AFTER_RELAPSE } else { QUIET };
-            self.quiet_period_ms.store(quiet_period_ms.0, Ordering::Relaxed);
-            self.first_error_at.store(now.0, Ordering::Relaxed);
-        }
-        before & bit == 0
-    }
-
-    /// Records a success. If that ends a streak, returns its error count and duration.
-    #[inline]
-    pub fn on_taken(&self, now: impl FnOnce() -> Millis) -> Option<(u64, Millis)> {
-        let read = |time: &AtomicU64| Millis(time.load(Ordering::Relaxed));
-        let ends = self.statuses.load(Ordering::Relaxed) != 0
-            && now().since(read(&self.last_error_at)) >= read(&self.quiet_period_ms)
-            && self.statuses.swap(0, Ordering::Relaxed) != 0;
-        ends.then(|| {
-            (
-                self.count.swap(0, Ordering::Relaxed),
-                read(&self.last_error_at).since(read(&self.first_error_at)),
-            )
-        })
     }
 }
 
@@ -293,7 +243,11 @@ pub fn waiting_by_source(all: impl Iterator<Item = Waiting>) -> Vec<Waiting> {
 
 /// Requests that wait for an endpoint without a queue. A retry is recognised by its body's digest.
 #[derive(Debug, Default)]
-pub struct WaitingRequests(CopyOnWrite<Vec<Arc<FailedRequest>>>);
+pub struct WaitingRequests {
+    all: CopyOnWrite<Vec<Arc<FailedRequest>>>,
+    /// When the endpoint last gave a final response while requests were waiting.
+    answered_at: AtomicU64,
+}
 
 /// A request that has failed at an endpoint, remembered for the status until a retry gets a final
 /// response.
@@ -302,38 +256,64 @@ struct FailedRequest {
     digest: u128,
     waiting: Waiting,
     failed_at: UnixMillis,
+    noted_at: Millis,
+    /// The retry should have failed by this time, if the endpoint answers at once.
+    retry_due: Millis,
     /// If no retry has been seen by this time, the source is assumed to have given up.
     forgotten_at: Millis,
 }
 
 impl WaitingRequests {
-    /// Records a failed attempt. `next_answer` is when the retry should have finished, not counting
-    /// backoff.
-    pub fn on_failed(&self, digest: u128, waiting: Waiting, next_answer: Millis, now: Millis) {
-        let forgotten_at = next_answer.after(ERROR_SHOWN_FOR);
-        self.0.update(|all| {
+    /// Records a failed attempt. Its retry is expected after `retry_after` and a backoff, and may take `timeout`.
+    pub fn on_failed(
+        &self,
+        digest: u128,
+        waiting: Waiting,
+        [retry_after, timeout]: [Millis; 2],
+        now: Millis,
+    ) {
+        let forgotten_at = now.after(retry_after).after(timeout).after(ERROR_SHOWN_FOR);
+        self.all.update(|all| {
             all.retain(|it| now < it.forgotten_at);
-            let place = all.iter().position(|it| it.digest == digest);
-            let since = place.map_or(waiting.since, |place| all.swap_remove(place).waiting.since);
+            let before =
+                all.iter().position(|it| it.digest == digest).map(|it| all.swap_remove(it));
+            let since = before.as_ref().map_or(waiting.since, |it| it.waiting.since);
+            // A sender doubles its backoff.
+            let backoff = before.map_or(Millis(0), |it| now.since(it.noted_at).times(2));
+            let retry_due = now.after(retry_after.max(backoff).after(Millis(1000)).max(QUIET));
             if all.len() < WAITING_REQUESTS_MAX {
                 let (failed_at, waiting) = (waiting.since, Waiting { since, ..waiting.clone() });
-                all.push(Arc::new(FailedRequest { digest, waiting, failed_at, forgotten_at }));
+                all.push(Arc::new(FailedRequest {
+                    digest,
+                    waiting,
+                    failed_at,
+                    noted_at: now,
+                    retry_due,
+                    forgotten_at,
+                }));
             }
         });
+    }
+
+    /// Returns whether some request has got a final response after `time`, while others waited.
+    pub fn is_answered_since(&self, time: Millis) -> bool {
+        // Relaxed, here and below: the timestamp guards no other data.
+        self.answered_at.load(Ordering::Relaxed) > time.0
     }
 
     /// Removes a request that has had its final response. `digest` is only called if some request
     /// is waiting.
     #[inline]
     pub fn on_ended(&self, digest: impl FnOnce() -> u128, now: impl FnOnce() -> Millis) {
-        let all = self.0.load();
+        let all = self.all.load();
         if all.is_empty() {
             return;
         }
         let (digest, now) = (digest(), now());
+        self.answered_at.store(now.0, Ordering::Relaxed);
         let stays = |it: &Arc<FailedRequest>| it.digest != digest && now < it.forgotten_at;
         if !all.iter().all(stays) {
-            self.0.update(|all| all.retain(stays));
+            self.all.update(|all| all.retain(stays));
         }
     }
 
@@ -348,8 +328,12 @@ impl WaitingRequests {
             it.waiting.place == WaitingPlace::Hold
                 && given_up_at(it.waiting.source) >= Some(it.failed_at)
         };
-        let all = self.0.load();
-        let waiting = all.iter().filter(|it| now < it.forgotten_at && !is_given_up(it));
+        // The endpoint is back, and the sender has died or has put the samples into other requests.
+        let is_abandoned =
+            |it: &FailedRequest| now >= it.retry_due && self.is_answered_since(it.noted_at);
+        let all = self.all.load();
+        let waiting =
+            all.iter().filter(|it| now < it.forgotten_at && !is_given_up(it) && !is_abandoned(it));
         waiting_by_source(waiting.map(|it| it.waiting.clone()))
     }
 }
@@ -497,8 +481,8 @@ impl<'r> Recipient<'r> {
         let (now, since) = (self.context.now(), self.context.clock.unix_now());
         let Endpoint { history, remote_timeout, .. } = self.endpoint();
         let waiting = Waiting { place, source: request.source(), requests: 1, since, message };
-        let next_answer = now.after(retry_after.unwrap_or_default()).after(*remote_timeout);
-        history.waiting.on_failed(request.digest(), waiting, next_answer, now);
+        let times = [retry_after.unwrap_or_default(), *remote_timeout];
+        history.waiting.on_failed(request.digest(), waiting, times, now);
     }
 
     /// Lists the samples of a request as lost.
@@ -610,26 +594,13 @@ mod tests {
     }
 
     #[test]
-    fn each_status_is_news_once_and_a_streak_ends_only_after_a_pause() {
-        let streak = ErrorStreak::default();
-        let news = [(400, 1), (401, 2), (400, 3), (500, 4), (429, 5), (503, 6), (503, 9)];
-        let news = news.map(|(status, at)| streak.on_refused(status, Millis(at * 1000)));
-        assert_eq!(news, [true, true, false, true, true, true, false]);
-        let ends = [10, 19, 20].map(|at| streak.on_taken(|| Millis(at * 1000)));
-        assert_eq!(ends, [None, Some((7, Millis(8_000))), None]);
-        assert!(streak.on_refused(400, Millis(21_000)));
-        let ends = [31, 320, 321].map(|at| streak.on_taken(|| Millis(at * 1000)).is_some());
-        assert_eq!(ends, [false, false, true], "a relapse is awaited for longer");
-    }
-
-    #[test]
     fn a_request_waits_from_its_first_failure_until_it_is_taken_or_given_up() {
         let all = WaitingRequests::default();
         let fail = |digest, now: u64| {
             let (place, source, since) =
                 (WaitingPlace::Source, SourceKey(1), UnixMillis(now as i64));
             let waiting = Waiting { place, source, requests: 1, since, message: String::new() };
-            all.on_failed(digest, waiting, Millis(now), Millis(now));
+            all.on_failed(digest, waiting, [Millis(0); 2], Millis(now));
         };
         let shown = |now| -> Vec<(u64, i64)> {
             all.by_source(|_| None, Millis(now))
@@ -641,6 +612,8 @@ mod tests {
         assert_eq!(shown(300), [(2, 100)]);
         all.on_ended(|| 1, || Millis(400));
         assert_eq!(shown(400), [(1, 200)]);
-        assert_eq!(shown(200 + ERROR_SHOWN_FOR.0), []);
+        assert_eq!(shown(200 + QUIET.0), [], "the endpoint is back, and nobody has retried it");
+        fail(3, 20_000);
+        assert_eq!([19_999, 20_000].map(|it| shown(it + ERROR_SHOWN_FOR.0).len()), [1, 0]);
     }
 }

@@ -261,7 +261,7 @@ pub(super) async fn send_to(
     }
     // For a redirect, only the final response is logged.
     if !result.as_ref().is_ok_and(|(_, answer)| (300..=399).contains(&answer.status)) {
-        log_if_changed(context, endpoint, result.as_ref().err());
+        note_error(context, endpoint, result.as_ref().err());
     }
     result
 }
@@ -400,43 +400,10 @@ fn broken_conn_error(conn: &UpstreamConn, reason: Reason) -> SendError {
     }
 }
 
-/// Records an endpoint's error for the status, and logs when the endpoint starts or stops failing.
-fn log_if_changed(context: &SendContext<'_>, id: EndpointId, error: Option<&SendError>) {
-    let tls = match error {
-        Some(SendError::Tls(fault)) => Some(*fault),
-        _ => None,
-    };
+/// Records an endpoint's error, from which the admin listener makes an incident.
+fn note_error(context: &SendContext<'_>, id: EndpointId, error: Option<&SendError>) {
     if let Some(error) = error.filter(|error| **error != SendError::NotLeading) {
         context.endpoints.of(id).last_error.note(context.now(), || error.to_string());
-    }
-    if !context.pool.record_health(id, error.is_some(), tls) {
-        return;
-    }
-    // With a single endpoint, its name adds nothing.
-    let place = match context.endpoints.all() {
-        [_] => context.thread_name.to_owned(),
-        _ => format!("{}, {}", context.endpoints.of(id).name, context.thread_name),
-    };
-    match error {
-        Some(
-            error @ (SendError::Unreachable(_) | SendError::TimedOut(_) | SendError::Proxy(_)),
-        ) => context.log.warn(&format!("endpoint {error} ({place})")),
-        Some(SendError::Tls(fault)) => context.log.warn(&format!("{fault} ({place})")),
-        Some(SendError::Unreadable) => {
-            context.log.warn(&format!("endpoint's answer is not HTTP ({place})"));
-        }
-        // Redirects are logged elsewhere, and the other errors say nothing about the endpoint.
-        Some(
-            SendError::NotLeading
-            | SendError::NoCredentials
-            | SendError::Redirected
-            | SendError::Head(_)
-            | SendError::NotLent
-            | SendError::NotRelabelled
-            | SendError::Overgrown(_)
-            | SendError::NotConvertible,
-        ) => {}
-        None => context.log.info(&format!("endpoint answers again ({place})")),
     }
 }
 
@@ -746,7 +713,7 @@ async fn read_body(
 /// Returns the status and the beginning of the body in one line, as in "answers 400: out of order".
 pub fn error_message(conn: &UpstreamConn, answer: &AnswerHead) -> String {
     if is_web_page(conn, answer) {
-        return "answers 200 with a page in HTML, as a sign-in page does, and no storage: check its URL and credentials".into();
+        return "answers 200 with an HTML page, probably a login page: check its URL and credentials".into();
     }
     let remedy = if is_dropped_by_ha_tracker(conn, answer) { HA_TRACKER_REMEDY } else { "" };
     format!("answers {}: {}{remedy}", answer.status, answer_text(conn, answer))
@@ -791,34 +758,6 @@ fn announces_html(conn: &UpstreamConn, answer: &AnswerHead) -> bool {
 fn is_web_page(conn: &UpstreamConn, answer: &AnswerHead) -> bool {
     announces_html(conn, answer)
         && answer_text(conn, answer).trim_start_matches('\u{feff}').starts_with('<')
-}
-
-/// Logs the start and the end of an endpoint's streak of error responses.
-#[inline]
-pub fn log_answer(
-    context: &SendContext<'_>,
-    id: EndpointId,
-    conn: &UpstreamConn,
-    answer: &AnswerHead,
-) {
-    let Endpoint { name, history, .. } = context.endpoints.of(id);
-    if write_status(conn, answer) == WriteStatus::Taken {
-        log_taken(context, id);
-    } else if history.refusals.on_refused(answer.status, context.now()) {
-        let message = error_message(conn, answer);
-        context.log.warn(&format!("endpoint '{name}' refuses requests: it {message}"));
-    }
-}
-
-/// Records that the endpoint has accepted a request, and logs if that ends a streak of errors.
-#[inline]
-pub fn log_taken(context: &SendContext<'_>, id: EndpointId) {
-    let Endpoint { name, history, .. } = context.endpoints.of(id);
-    if let Some((count, span)) = history.refusals.on_taken(|| context.now()) {
-        let line =
-            format!("endpoint '{name}' takes requests again: it has refused {count} within {span}");
-        context.log.info(&line);
-    }
 }
 
 /// Returns the beginning of an answer's body in one line.

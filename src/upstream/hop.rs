@@ -29,7 +29,7 @@ impl Hop<'_> {
         if self.credentials.is_none() && self.proxy.is_none() {
             return exchange::send_to(to, self.destination, outgoing).await;
         }
-        let Recipient { context, slot, id, may_send } = to;
+        let Recipient { context, slot, may_send, .. } = to;
         let lease = match self.credentials {
             Some(renewer) => {
                 to.wait_until(FIRST_CREDENTIAL_MAX, || !renewer.is_starting()).await;
@@ -71,7 +71,6 @@ impl Hop<'_> {
                 && !renewer.is_denial_final(place(), &lease, context.now())
             {
                 last_error.note(context.now(), || exchange::error_message(&conn, &answer));
-                exchange::log_answer(context, id, &conn, &answer);
                 exchange::discard(context, conn, &answer);
                 return Err(SendError::NoCredentials);
             }

@@ -17,7 +17,7 @@ use crate::base::fairness;
 use crate::base::limits::KNOWN_SOURCES_MAX;
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
-use crate::upstream::loss_list::GroupLabels;
+use crate::incidents::loss_list::GroupLabels;
 use crate::wire::http::credentials::Credentials;
 
 /// Limit on the sources in one bucket of the table. Buckets are small because each change copies

@@ -12,7 +12,6 @@
 //!
 //! The result of each attempt is an [`outcome::Outcome`].
 
-pub mod assumptions;
 pub mod conn;
 pub mod delivery;
 mod dials;
@@ -21,7 +20,6 @@ pub mod exchange;
 pub mod hop;
 pub mod known_sources;
 mod lending;
-pub mod loss_list;
 pub mod net_error;
 pub mod outcome;
 pub mod redelivery;

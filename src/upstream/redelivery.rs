@@ -7,11 +7,11 @@
 use std::fmt;
 
 use crate::base::time::Millis;
+use crate::incidents::loss_list::LossCause;
 use crate::runtime::metrics::Counter;
 use crate::upstream::delivery::{Delivery, RequestFormats};
 use crate::upstream::endpoint::Recipient;
 use crate::upstream::exchange::{self, SendError};
-use crate::upstream::loss_list::LossCause;
 use crate::upstream::outcome::{LimitKind, Outcome};
 use crate::wire::http::answer::WriteStatus;
 use crate::wire::http::credentials::Credentials;

@@ -23,14 +23,10 @@ pub(super) async fn follow(
     (mut conn, mut answer): (UpstreamConn, AnswerHead),
 ) -> SendResult {
     let (Recipient { context, id, may_send, .. }, endpoint) = (to, to.endpoint());
-    let name = &endpoint.name;
     let give_up = |status: u16, location: Option<&str>, why: &str| {
         let to = location.map_or(String::new(), |it| format!(" to {}", redacted(it)));
         let text = format!("redirects{to} ({status}), which is not followed: {why}");
-        endpoint.last_error.note(context.now(), || text.clone());
-        if context.pool.record_health(id, true, None) {
-            context.log.warn(&format!("endpoint '{name}' {text}"));
-        }
+        endpoint.last_error.note(context.now(), || text);
         SendError::Redirected
     };
     let head = outgoing.head();
@@ -56,17 +52,14 @@ pub(super) async fn follow(
         if !may_send_credentials(&first_host, &url.host) {
             credentials = CredentialPolicy::Removed;
         }
-        let (server, is_new) = endpoint
+        let server = endpoint
             .redirects
             .server_of(&url, (tls_for_host, endpoint.secret_files.tls_since()), context.log)
             .map_err(|error| give_up(&error.to_string()))?;
         let advice = || {
             let url = redacted(&url.to_string());
-            format!("redirects to {url}: set that url, or each request goes out twice")
+            format!("redirects to {url}, so each request goes out twice")
         };
-        if is_new {
-            context.log.warn(&format!("endpoint '{name}' {}", advice()));
-        }
         // Other threads resolve a new server's name and load its TLS files.
         let is_known = || server.tls.get().is_some() && !server.addresses.now().is_empty();
         to.wait_until(endpoint.remote_timeout, is_known).await;
@@ -92,7 +85,7 @@ pub(super) async fn follow(
             return Ok((conn, answer));
         }
     }
-    Err(give_up(answer.status, None, "there is no end of them"))
+    Err(give_up(answer.status, None, "there are too many redirects"))
 }
 
 /// The URL of a request, from its head.

@@ -62,17 +62,17 @@ impl Redirects {
         self.servers.load().iter().find(|server| server.number == number).cloned()
     }
 
-    /// The server of a URL, and whether it is a new one.
+    /// Returns the server of a URL, which may be a new one.
     pub(super) fn server_of(
         &self,
         url: &Url,
         (tls_for_host, tls_since): (&TlsForHost, Millis),
         log: &Log,
-    ) -> std::io::Result<(Arc<RedirectServer>, bool)> {
+    ) -> std::io::Result<Arc<RedirectServer>> {
         let place = (url.scheme, url.host.clone(), url.port, tls_since);
         let known = |all: &[Arc<RedirectServer>]| all.iter().find(|it| it.place == place).cloned();
         if let Some(server) = known(&self.servers.load()) {
-            return Ok((server, false));
+            return Ok(server);
         }
         let way_out = WayOut::to(url.scheme, &url.host, url.port, &self.proxies);
         let (host, port) = way_out.first_host((&url.host, url.port));
@@ -88,7 +88,7 @@ impl Redirects {
             }
         }
         let made = RedirectServer { number: 0, place: place.clone(), way_out, addresses, tls };
-        let before = self.servers.rcu(|servers| {
+        self.servers.rcu(|servers| {
             // Another core may have added the server meanwhile.
             if known(servers).is_some() {
                 return servers.clone();
@@ -99,7 +99,6 @@ impl Redirects {
             next.push(Arc::new(RedirectServer { number, ..made.clone() }));
             Arc::new(next)
         });
-        let server = known(&self.servers.load()).ok_or(std::io::ErrorKind::NotFound)?;
-        Ok((server, known(&before).is_none()))
+        known(&self.servers.load()).ok_or(std::io::ErrorKind::NotFound.into())
     }
 }

@@ -52,7 +52,7 @@ pub(super) async fn send(
         sent = attempt(to, hop, outgoing, Some(fallback)).await;
         if is_accepted(&sent) {
             to.endpoint().last_error.note(to.context.now(), || {
-                "denies the new content of its secret files, and gets the old".into()
+                "denies the new credentials from its secret files, so the old ones are still sent".into()
             });
         }
         is_changing |= to.context.now().since(current.since) < NEW_SECRET_GRACE;

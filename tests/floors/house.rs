@@ -11,11 +11,12 @@ use crate::rings::{Graph, rings};
 use crate::text::{Token, tokens};
 
 /// Modules at the crate's root, lowest first: a capability imports those before it and itself.
-const ORDER: [&str; 25] = [
+const ORDER: [&str; 26] = [
     "base",
     "wire",
     "relabel",
     "runtime",
+    "incidents",
     "tls",
     "http_client",
     "credentials",
@@ -46,7 +47,13 @@ const ROOF: &str = "cli";
 const PURE: [&str; 3] = ["base", "wire", "relabel"];
 
 /// Pure files in a capability that has no `io` folder.
-const PURE_FILES: [&str; 1] = ["upstream/outcome.rs"];
+const PURE_FILES: [&str; 5] = [
+    "incidents/finding.rs",
+    "incidents/kind.rs",
+    "incidents/tracker.rs",
+    "incidents/verdict.rs",
+    "upstream/outcome.rs",
+];
 
 /// Files whose job is state that threads share. They may name no socket, file, thread or clock.
 const SHARED: &[&str] = &[

@@ -52,8 +52,11 @@ fn every_good_file_is_good() {
     for name in &names {
         let output = run(&folder, &["check", name]);
         assert_eq!(output.status.code(), Some(0), "{name}: {}", stderr(&output));
-        let is_of_direct_endpoints = |line: &str| line.contains("delays the others");
-        assert!(stderr(&output).lines().all(is_of_direct_endpoints), "{name}: {}", stderr(&output));
+        let has_storage = !String::from_utf8_lossy(&output.stdout).contains("localhost:9090");
+        let warning = if has_storage { "delays the others" } else { "no storage is configured" };
+        let warnings = stderr(&output);
+        assert!(warnings.lines().all(|it| it.contains(warning)), "{name}: {warnings}");
+        assert!(has_storage || !warnings.is_empty(), "{name}");
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(stdout.starts_with(&format!("{name} is good")), "{stdout}");
     }

@@ -24,7 +24,7 @@ fn the_served_demo_shows_on_its_page_what_its_commands_break() {
         ("cut a", "'b' has 1 target that 'a' lacks: demo / distant-target"),
         ("kill a", "\"promoted\": \"b\""),
         ("throttle", "ingestion rate is exceeded"),
-        ("reject", "samples are refused"),
+        ("reject", "samples are being lost"),
     ] {
         writeln!(input, "{typed}").expect("it reads");
         let path = if typed.is_empty() { "/api/v1/explain?series=up" } else { "/status" };

@@ -340,8 +340,8 @@ fn an_endpoint_without_a_trusted_certificate_is_logged_once() {
     let fault_lines = lines.iter().filter(|line| line.contains("endpoint"));
     let fault_lines: Vec<&str> = fault_lines.map(String::as_str).collect();
     assert_eq!(fault_lines.len(), 1, "{lines:?}");
-    let expected = "endpoint's certificate is not trusted: nobody known has signed it (core 0)";
-    assert!(fault_lines[0].ends_with(expected), "{fault_lines:?}");
+    let expected = "endpoint's certificate is not trusted: it is signed by an unknown CA";
+    assert!(fault_lines[0].contains(expected), "{fault_lines:?}");
 }
 
 #[test]
@@ -390,8 +390,8 @@ fn a_core_that_hangs_is_logged_and_so_is_its_recovery() {
     strace.arg(env!("CARGO_BIN_EXE_highlander"));
     let args = ["--cores", "1", "--driver", "epoll"];
     let (program, _) = Program::start_by(strace, &format!("http://{}", storage()), &args);
-    program.line_with("core 0 has not moved for");
-    program.line_with("core 0 moves again");
+    program.line_with("incident: the worker thread of core 0 has not responded for");
+    program.line_with("resolved: a worker thread was stuck");
 }
 
 #[test]
@@ -406,13 +406,13 @@ fn a_state_file_that_cannot_be_written_is_logged_once_and_when_it_can_again() {
     let (program, address) = Program::start(&format!("http://{}", storage()), &args);
     let mut stream = TcpStream::connect(address).expect("it listens");
     push(&mut stream, "");
-    program.line_with("who is promoted can't be written down: ");
+    program.line_with("can't save which replicas are promoted: ");
     std::thread::sleep(Duration::from_millis(500)); // Ten ticks more.
     std::fs::remove_dir(&beside).expect("it is empty");
     // A busy machine's disk may be logged as slow meanwhile.
     let mut lines = std::iter::repeat_with(|| program.line());
     let line = lines.find(|it| !it.ends_with("the disk takes its time")).expect("lines go on");
-    assert!(line.ends_with("who is promoted is written down again"), "{line}");
+    assert!(line.ends_with("saving which replicas are promoted works again"), "{line}");
     assert!(std::fs::read_to_string(&state).expect("it is written").contains("127.0.0.1"));
 }
 
@@ -461,13 +461,13 @@ fn silent_connections_do_not_use_up_the_descriptors() {
     let mut stderr = BufReader::new(child.stderr.take().expect("it is piped"));
     let mut line = || {
         let mut line = String::new();
-        stderr.read_line(&mut line).expect("a line");
+        assert!(stderr.read_line(&mut line).expect("a line") > 0, "the program has ended");
         line
     };
     let first = line();
     let address = first.trim_end().rsplit("binding address: ").next().expect("a last part");
     let address: SocketAddr = address.parse().expect("the first line tells the address");
-    while !line().contains("the limit of open files is low") {}
+    while !line().contains("max connections lowered") {}
     let silent: Vec<TcpStream> =
         (0..100).map(|_| TcpStream::connect(address).expect("it listens")).collect();
     let mut refused = TcpStream::connect(address).expect("it listens");

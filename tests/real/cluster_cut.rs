@@ -79,7 +79,7 @@ fn the_leader_is_cut_off_from_the_storage_and_keeps_the_lead_and_nothing_is_miss
         cluster.assert_whole(1);
         assert!(retried > 0.0, "the storage was not away");
         let log = cluster.nodes[first].proxy.log();
-        assert!(log.contains("endpoint does not answer in time"), "{log}");
+        assert!(log.contains("' does not answer in time"), "{log}");
     });
 }
 

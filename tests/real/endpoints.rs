@@ -187,10 +187,10 @@ fn a_storage_that_hangs_and_one_that_rejects_everything_cost_the_other_nothing()
     thread::sleep(watch_or(Duration::from_secs(20)));
     both.victoria.await_fresh();
     let (rejected, log) = (asked.load(Ordering::Relaxed), both.stage.proxy.log());
-    let log_lines = log.lines().filter(|line| line.contains("rejected a request")).count();
+    let log_lines = log.lines().filter(|line| line.contains("400: no such tenant")).count();
     both.stage
         .note(&format_args!("{rejected} requests were rejected, and {log_lines} lines say so"));
-    // The log has one line a minute, with the endpoint's own words.
+    // The storage's fault and the loss have one line each, with the endpoint's own words.
     assert!(
         rejected > 10 && (1..=3).contains(&log_lines),
         "{rejected} rejected, {log_lines} lines"

@@ -141,7 +141,7 @@ fn a_trial_counts_the_scrapes_that_a_failover_has_saved() {
     pair.kill(HEAVY);
     pair.stage.target.await_scrapes(LIGHT, AWAY);
     pair.stage.signals.explain(&["HighlanderNoStandby"]);
-    pair.stage.signals.assert_fault_said("lost_standby", "has no standby any more");
+    pair.stage.signals.assert_fault_said("lost_standby", "so there is no standby");
     let filled = pair.stage.signals.statuses()[0]["filled"]["scrapes"].as_u64().expect("a count");
     // The last few may still be on their way.
     let possible = AWAY / 2..=pair.stage.target.scrapes_ms(LIGHT).len();
@@ -175,7 +175,7 @@ fn two_unnamed_servers_behind_one_address_are_a_fault_and_no_loss() {
     let mut seconds = (0..20).map(|salt| stage.replica(&Setup { salt, ..Setup::new(LIGHT, "") }));
     let _second = seconds.find(is_told_apart).expect("seven phases in ten will do");
     stage.signals.explain(&["HighlanderNoStandby"]);
-    stage.signals.assert_fault_said("odd_replica", "as two servers that share an address do");
+    stage.signals.assert_fault_said("odd_replica", "two servers have that one name");
     let stored = stage.storage.samples();
     let replicas = Vec::from_iter(stored.iter().flat_map(|(_, all)| all).map(Sample::replica));
     assert!(replicas.contains(&HEAVY) && replicas.contains(&LIGHT), "both are stored, as is said");
@@ -206,7 +206,7 @@ fn a_past_loss_is_counted_right_stands_below_a_present_fault_and_can_be_acknowle
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
     let status = run(&["status"]);
-    let [fault, loss] = ["has no standby any more", "missing from the last 24 hours"]
+    let [fault, loss] = ["so there is no standby", "missing from the last 24 hours"]
         .map(|words| status.find(words).unwrap_or_else(|| panic!("no '{words}' in {status}")));
     assert!(fault < loss, "{status}");
     let lost = gate.record().values().flatten().filter(|it| it.status == 400).count();
@@ -218,7 +218,7 @@ fn a_past_loss_is_counted_right_stands_below_a_present_fault_and_can_be_acknowle
         "HighlanderLosses",
         "a held request is dropped",
     ]);
-    pair.stage.signals.assert_fault_said("lost_standby", "has no standby any more");
+    pair.stage.signals.assert_fault_said("lost_standby", "so there is no standby");
     assert_eq!(pair.stage.signals.statuses()[0]["missing"]["severity"], "well");
 }
 

@@ -92,7 +92,7 @@ fn write_by(
     let requests = cloud.requests().split_off(before);
     signals.explain(&["HighlanderNoStandby"]);
     match stanzas.iter().any(|(url, ..)| url.ends_with("/moved")) {
-        true => signals.assert_fault_said("endpoint", "or each request goes out twice"),
+        true => signals.assert_fault_said("endpoint", "so each request goes out twice"),
         false => signals.assert_quiet(),
     }
     prometheus.kill();

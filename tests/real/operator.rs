@@ -22,7 +22,7 @@ fn setup(replica: u64, replica_label: &'static str) -> Setup {
 
 fn await_seats(stage: &Stage, count: usize) {
     await_that("each shard has a seat", || {
-        stage.proxy.log().matches("it has a seat in group").count() >= count
+        stage.proxy.log().matches("so it is stored too, as group").count() >= count
     });
 }
 

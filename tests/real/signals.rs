@@ -18,13 +18,14 @@ use crate::proxy::Proxy;
 
 /// A loss is reported within this time.
 pub const SAID_WITHIN: Duration = Duration::from_secs(60);
-/// A fault is shown for a minute after it last occurred, and a loss for a minute and a half.
+/// An incident that has recurred stays open for half as long again as its last pause.
 const GREEN_WITHIN: Duration = Duration::from_secs(100);
 
 /// The words with which the log reports a loss, and the causes that they may stand for.
-const LOGGED_LOSSES: [(&str, &[&str]); 3] = [
-    ("a sender drops such a request", &["turned_away"]),
-    (" gave up ", &["refused", "dropped"]),
+const LOGGED_LOSSES: [(&str, &[&str]); 4] = [
+    (" turned away: ", &["turned_away"]),
+    (" given up: ", &["refused"]),
+    (" were dropped: ", &["dropped"]),
     ("a held request is dropped", &["rejected", "denied"]),
 ];
 
@@ -169,7 +170,7 @@ impl Signals {
     /// reason, and not to be lost.
     pub fn assert_wait_said(&self, words: &str) {
         self.await_fault("endpoint", words);
-        let waiting = "No loss is known, but samples wait for an endpoint";
+        let waiting = "No loss is known, but samples are waiting for a storage";
         self.await_that(SAID_WITHIN, || {
             let mut headlines = self.statuses().into_iter().map(|it| it["missing"].clone());
             headlines.find(|it| it["text"] != waiting)

@@ -137,7 +137,7 @@ impl ClusterSync {
             (None, GroupLeader::ThisNode) => match self.groups.group(name) {
                 Ok(group) => group,
                 Err(_) => {
-                    return self.log.warn("a group to lead has no room here: too many groups");
+                    return self.log.warn("this node can't lead another group: raise --max-groups");
                 }
             },
         };

@@ -140,7 +140,8 @@ impl EtcdWorker {
             if let Err(error) =
                 self.client.ask(etcd_api::REVOKE_PATH, &etcd_api::lease_request(lease), &on_time)
             {
-                self.log.warn(&format!("etcd: the lease is left to its end: {error}"));
+                self.log
+                    .warn(&format!("etcd: can't release the lease, so it will expire: {error}"));
             }
         }
     }

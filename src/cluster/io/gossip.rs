@@ -143,8 +143,8 @@ impl GossipThread {
             let has_earlier_node = member.has_earlier_node(now);
             if sync.groups.set_has_earlier_node(has_earlier_node) {
                 log.info(match has_earlier_node {
-                    true => "a node is of an earlier release: tenants are told apart as there",
-                    false => "no node is of an earlier release any more",
+                    true => "a node runs an earlier release, so all nodes identify tenants as that release does until it is upgraded",
+                    false => "no node runs an earlier release any more",
                 });
             }
             // Update the local groups before any other node learns of the change.
@@ -176,7 +176,7 @@ impl GossipThread {
                 != std::mem::replace(&mut too_many, member.exceeds_cluster_size())
                 && too_many
             {
-                log.warn("there are more nodes than --cluster-size says: the latest have no vote");
+                log.warn("the cluster has more nodes than --cluster-size, so the newest ones have no vote");
             }
             exchange_reports(&mut member, &handle);
             let changes = member.take_changes();

@@ -162,7 +162,10 @@ impl PendingTransfer {
                 None => return,
                 Some(Ok(())) => return self.offer(name, *to, member, now),
                 Some(Err(why)) => {
-                    format!("the node at {} was given it, but {why}", transfer.to.listen)
+                    format!(
+                        "the group was offered to the node at {}, but {why}",
+                        transfer.to.listen
+                    )
                 }
             },
             TransferStage::OfferedUntil(_, until) if now < *until => return,
@@ -218,10 +221,9 @@ impl PendingTransfer {
         if let Some(why) = &self.failure {
             let group = String::from_utf8_lossy(&name.group);
             let group = group.escape_debug();
-            ledgers
-                .context
-                .log
-                .warn(&format!("no other node has taken the ledger of group '{group}': {why}"));
+            ledgers.context.log.warn(&format!(
+                "no other node has taken over the buffered samples of group '{group}': {why}"
+            ));
         }
     }
 }

@@ -19,7 +19,6 @@ use crate::credentials::secret_source::SecretSource;
 use crate::credentials::setting::{Aws, Issuer};
 use crate::runtime::clock::Clock;
 use crate::runtime::copy_on_write::CopyOnWrite;
-use crate::runtime::log::Log;
 use crate::tls::TlsForHost;
 use crate::wire::http::forward_proxy::ProxyRules;
 
@@ -63,33 +62,27 @@ pub struct Lease {
 
 /// The state of the thread that fetches and renews one endpoint's credential.
 struct Fetcher {
-    endpoint: String,
     issuer: Issuer,
     client: IssuerClient,
     secret_place: Option<oauth2::SecretPlace>,
     azure_token_url: Option<String>,
     shared: Arc<Shared>,
     clock: Clock,
-    log: Log,
 }
 
 impl CredentialRenewer {
     pub fn start(
-        endpoint: &str,
         (issuer, tls, proxies): (Issuer, TlsForHost, ProxyRules),
         clock: Clock,
-        log: &Log,
     ) -> std::io::Result<CredentialRenewer> {
         let (shared, (renewals, asked)) = (Arc::<Shared>::default(), bounded(1));
         let fetcher = Fetcher {
-            endpoint: endpoint.to_owned(),
             issuer,
             client: IssuerClient { tls, proxies },
             secret_place: None,
             azure_token_url: None,
             shared: shared.clone(),
             clock,
-            log: log.clone(),
         };
         thread::Builder::new().name("credentials".into()).spawn(move || fetcher.run(&asked))?;
         Ok(CredentialRenewer { shared, renewals })
@@ -171,19 +164,14 @@ impl Fetcher {
         let asked = self.clock.now();
         let fetched = self.fetch().and_then(|it| match it.lifetime {
             Some(Millis(0)) if !it.is_usable_after_expiry => {
-                Err("the issuer's credential has ended already: is the clock right?".into())
+                Err("the issuer's credential has already expired: is the clock right?".into())
             }
             Some(_) | None => Ok(it),
         });
-        let name = &self.endpoint;
         let Issued { value: credential, lifetime, is_usable_after_expiry } = match fetched {
             Ok(issued) => issued,
             Err(IssuerFault { message, .. }) => {
-                // Log only the first failure: the messages contain request IDs, so they always
-                // differ.
-                if self.shared.fault.swap(Some(Arc::new(message.clone()))).is_none() {
-                    self.log.warn(&format!("endpoint '{name}' gets no credentials: {message}"));
-                }
+                self.shared.fault.store(Some(Arc::new(message)));
                 return None;
             }
         };
@@ -195,9 +183,7 @@ impl Fetcher {
             used_until,
             is_usable_after_expiry,
         })));
-        if self.shared.fault.swap(None).is_some() {
-            self.log.info(&format!("endpoint '{name}' has credentials again"));
-        }
+        self.shared.fault.store(None);
         // Keys in files need no issuer, and are replaced without notice.
         let has_key_files = matches!(
             &self.issuer,

@@ -191,5 +191,5 @@ pub fn read_again(path: &Path) -> Result<String, String> {
         return Err(fault(&"there is no such file"));
     }
     String::from_utf8(named_file::read(path).map_err(|it| fault(&it))?)
-        .map_err(|_| fault(&"is no text in UTF-8"))
+        .map_err(|_| fault(&"is not UTF-8 text"))
 }

@@ -108,9 +108,9 @@ impl StateFile {
                 match &fault {
                     _ if fault == logged => {}
                     Some(fault) => {
-                        log.error(&format!("who is promoted can't be written down: {fault}"))
+                        log.error(&format!("can't save which replicas are promoted: {fault}"))
                     }
-                    None => log.info("who is promoted is written down again"),
+                    None => log.info("saving which replicas are promoted works again"),
                 }
                 logged = fault;
             }
@@ -188,7 +188,7 @@ impl StateFileThread {
     pub fn request_update(&mut self) {
         let is_write_overdue = matches!(self.wake.try_send(()), Err(TrySendError::Full(())));
         if is_write_overdue && !self.is_write_overdue {
-            self.log.warn("who is promoted is not written down yet: the disk takes its time");
+            self.log.warn("the disk is slow, so it is not yet saved which replicas are promoted");
         }
         self.is_write_overdue = is_write_overdue;
     }

@@ -138,7 +138,8 @@ impl FoundRecords {
         }
         if head != SEGMENT_HEAD || !records.rest().starts_with(&END) {
             let at = segment.written;
-            self.warnings.push(format!("{name} is torn at byte {at}, and its rest is left out"));
+            self.warnings
+                .push(format!("{name} is damaged at byte {at}, so the rest of it is skipped"));
         }
         whole.into_iter().rev().for_each(|record| self.on_record(record, settings));
         self.segments.push_front(segment);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupRegistry;
 use crate::election::thread_settings::SharedThreadSettings;
+use crate::incidents::loss_list::LossList;
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::history::HandoverHistory;
 use crate::ledger::io::label_table::LabelTable;
 use crate::ledger::io::memory::HoldMemory;
 use crate::ledger::io::searches::Searches;
 use crate::runtime::log::Log;
-use crate::upstream::loss_list::LossList;
 use crate::wire::remote_write::series::SeriesHasher;
 
 /// The settings, memory budget, caches and reports that all ledgers of a process share.

@@ -26,6 +26,8 @@ use crate::election::group_view::{Epoch, Peer};
 use crate::election::mirror_state::MirrorReach;
 use crate::election::source::{GroupId, SourceId};
 use crate::election::source_state::SourceState;
+use crate::incidents::assumptions::Ground;
+use crate::incidents::loss_list::Loss;
 use crate::ledger::attempt::Attempt;
 use crate::ledger::group_ledger::transfer::TableExport;
 use crate::ledger::group_ledger::{
@@ -54,9 +56,6 @@ use crate::ledger::state::flow::{EndpointHealth, PromotedFlow};
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::label_watch::{LabelWatch, WatchContext};
 use crate::ledger::state::sources::Slot;
-use crate::upstream::assumptions::Ground;
-use crate::upstream::endpoint::LogRateLimit;
-use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::samples::{Alias, Reading, Sample};
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -304,10 +303,12 @@ struct Reports {
     /// The samples that were taken for stored since the last report.
     assumed: Missed,
     undelivered: BTreeMap<GroupId, Undelivered>,
-    /// Limits the log lines about refused samples, which may recur with every scrape.
-    refused_log_limit: LogRateLimit,
     /// Whether all sources are silent, as last reported to the loss list. `None` before that.
     is_silent: Option<bool>,
+    /// The start of the open silence, and when it was noticed.
+    silence: Option<(UnixMillis, Millis)>,
+    /// The last silence, while it is unknown whether its scrapes have come later.
+    ended_silence: Option<[UnixMillis; 2]>,
     /// When any source last pushed. The election may forget a source as soon as it is lost.
     last_heard: Millis,
 }

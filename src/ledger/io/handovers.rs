@@ -151,13 +151,11 @@ fn covered(ledger: &GroupLedger, source: Option<SourceId>) -> u64 {
 /// Logs a finished hand-over, and adds it to the history and the metrics.
 fn record(record: HandoverRecord, context: &LedgerContext, counters: &Counters) {
     context.log.info(&record.to_string());
-    if let Some(mismatch) = record.mismatch() {
-        let group = String::from_utf8_lossy(&record.group.group);
-        context.log.warn(&format!("{mismatch} (group '{}')", group.escape_debug()));
-    }
     let cost = record.cost;
     if let bodies @ 1.. = cost.unreadable {
-        context.log.warn(&format!("{bodies} held bodies could not be read, and were sent as is"));
+        context.log.warn(&format!(
+            "{bodies} buffered requests could not be decoded, and were sent unchanged"
+        ));
     }
     context.history.add(record);
     for (counter, amount) in [

@@ -23,21 +23,6 @@ pub struct HandoverRecord {
     pub cost: HandoverCost,
 }
 
-impl HandoverRecord {
-    /// Returns a warning if the hand-over showed that the two sources are not replicas of each
-    /// other.
-    pub fn mismatch(&self) -> Option<String> {
-        let HandoverRecord { from, to, cost, .. } = self;
-        (cost.has_common_series == Some(false)).then(|| {
-            format!(
-                "sources '{from}' and '{to}' have no series in common: either their external labels \
-                 differ (name them in --replica-labels), or they scrape other targets (give \
-                 each a highlander_group of its own)"
-            )
-        })
-    }
-}
-
 /// The log line.
 impl fmt::Display for HandoverRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

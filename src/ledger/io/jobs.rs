@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 
 use crate::election::source::{GroupId, SourceId};
+use crate::incidents::loss_list::Loss;
 use crate::ledger::io::body_reader::{BodyReader, OutgoingContent};
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::targets::Scope;
-use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::write_request::WriteRequest;
 

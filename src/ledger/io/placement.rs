@@ -238,13 +238,9 @@ impl Placement {
                 let promoted = promoted.map(|(_, it)| it).filter(|it| it.id != source.id);
                 notes.extend(promoted.and_then(|it| self.note_of_standby(source, it, labels)));
                 if notes.len() > before && self.warning_last_seen.insert(source.id, now).is_none() {
-                    for note in &notes[before..] {
-                        if note.is_fault {
-                            log.warn(&note.to_string())
-                        } else {
-                            log.info(&note.to_string())
-                        }
-                    }
+                    // A fault is logged as an incident.
+                    let limits = notes[before..].iter().filter(|it| !it.is_fault);
+                    limits.for_each(|it| log.info(&it.to_string()));
                 }
             }
             seat.set_replica_notes(notes);
@@ -296,7 +292,7 @@ fn move_source(
     groups.move_source(source, own, seat).then_some(())?;
     let [from, to] = [own, seat].map(|it| String::from_utf8_lossy(&it.name.group));
     log.info(&format!(
-        "source '{}' sends other series than the promoted one of group '{}': it has a seat in group '{}'",
+        "source '{}' sends other series than the promoted replica of group '{}', so it is stored too, as group '{}'",
         source.name_without_port.escape_debug(),
         from.escape_debug(),
         to.escape_debug()

@@ -15,6 +15,8 @@ pub struct Undelivered {
     newest: Option<(i64, bool)>,
     /// The scrapes on both sides of each open span, oldest first.
     spans: Vec<[i64; 2]>,
+    /// Before this time, scrapes were not watched, or some were missing.
+    whole_since: Option<i64>,
 }
 
 impl Undelivered {
@@ -22,11 +24,15 @@ impl Undelivered {
     pub fn resume(&mut self, time: Option<i64>) {
         self.newest = self.newest.max(time.map(|it| (it, false)));
         self.spans.clear();
+        self.whole_since = self.newest.map(|it| it.0);
     }
 
     /// Records an `up`. `distance_max` is the longest distance that is no span.
     pub fn on_scrape(&mut self, (time, is_marker): (i64, bool), distance_max: i64) {
         let is_span = |[from, to]: &[i64; 2]| to - from > distance_max;
+        if self.newest.is_none_or(|(newest, is_marker)| is_marker && is_span(&[newest, time])) {
+            self.whole_since = Some(time);
+        }
         if let Some((newest, false)) = self.newest.filter(|it| is_span(&[it.0, time])) {
             self.spans.push([newest, time]);
         } else if let Some(at) = self.spans.iter().position(|it| it[0] < time && time < it[1]) {
@@ -43,7 +49,16 @@ impl Undelivered {
         self.spans.retain(|[from, to]| to - from > distance_max);
         let passed = self.newest.map_or(passed, |it| it.0.min(passed));
         let is_due = self.spans.last().is_some_and(|[_, to]| passed >= to + 2 * distance_max);
-        if is_due { std::mem::take(&mut self.spans) } else { Vec::new() }
+        let due = if is_due { std::mem::take(&mut self.spans) } else { Vec::new() };
+        self.whole_since = self.whole_since.max(due.last().map(|[_, to]| *to));
+        due
+    }
+
+    /// Returns whether scrapes have come for all of this time.
+    pub fn has_all(&self, [from, to]: [i64; 2]) -> bool {
+        self.spans.is_empty()
+            && self.whole_since.is_some_and(|it| it <= from)
+            && self.newest.is_some_and(|it| it.0 >= to)
     }
 }
 
@@ -55,6 +70,15 @@ mod tests {
         let mut seat = Undelivered::default();
         times.for_each(|time| seat.on_scrape((time, false), 7));
         seat
+    }
+
+    #[test]
+    fn a_time_is_whole_only_once_the_backlog_has_closed_it() {
+        assert!(after((0..10).chain(60..90).chain(5..60)).has_all([10, 60]));
+        assert!(!after(0..50).has_all([10, 60]) && !after(20..90).has_all([10, 60]));
+        let mut with_hole = after((0..10).chain(60..90));
+        assert!(!with_hole.has_all([10, 60]) && with_hole.poll(89, 7).len() == 1);
+        assert!(!with_hole.has_all([10, 60]));
     }
 
     #[test]

@@ -40,15 +40,15 @@ impl Reason {
     /// Completes a sentence that begins with a sample.
     pub fn words(self) -> &'static str {
         match self {
-            Reason::Preferred => "is sent: its source is the best for its round",
-            Reason::Missed => "is sent: the better source has failed or skipped that scrape",
+            Reason::Preferred => "is sent: its replica is the preferred one for this scrape",
+            Reason::Missed => "is sent: the preferred replica has failed or skipped that scrape",
             Reason::LostInTransit => {
-                "is sent: the better source has scraped that round, but has not delivered this series"
+                "is sent: the preferred replica made that scrape, but has not delivered this series"
             }
             Reason::Continued => "is sent: it continues a series that a standby has begun",
             Reason::OnlyTarget => "is sent: the promoted source lacks its target",
             Reason::WaitEnded => "is sent: its wait for another source has ended",
-            Reason::Late => "is sent out of order: the storage may lack its round",
+            Reason::Late => "is sent out of order: the storage may lack this scrape",
             Reason::OwnCounter => {
                 "is sent: each replica counts this counter for itself, and this one's total is stored"
             }
@@ -62,12 +62,14 @@ impl Reason {
             Reason::Retry => "is sent again: an endpoint has not taken it",
             Reason::NotReplaced => "is sent: it is the promoted source's, and nothing replaces it",
             Reason::Covered => "is dropped: another sample is stored in its place",
-            Reason::Absent => "is dropped: the better source's good scrape lacks this series",
+            Reason::Absent => {
+                "is dropped: the preferred replica's successful scrape lacks this series"
+            }
             Reason::NeedlessMarker => {
-                "is dropped: it would end a series that is not stored, or goes on"
+                "is dropped: it is a stale marker for a series that is not stored, or has not ended"
             }
             Reason::SeenLater => {
-                "is dropped: the series has timestamps of its own, and the better source has the next"
+                "is dropped: the series has timestamps of its own, and the preferred replica has the next sample"
             }
             Reason::FailedTarget => {
                 "is dropped: its scrape has failed, and the promoted source lacks the target"
@@ -76,18 +78,22 @@ impl Reason {
                 "is dropped: the promoted source had another target in that place"
             }
             Reason::AwaitsRound => {
-                "waits for a better sample of its round, or for the round before"
+                "is buffered until the preferred replica has sent this scrape and the one before"
             }
-            Reason::AwaitsValue => "waits for a value that would continue the series",
-            Reason::AwaitsInterval => "waits until the interval is known",
-            Reason::AwaitsScrapes => "waits until the scrapes of that time are known",
+            Reason::AwaitsValue => {
+                "is buffered until a value arrives that continues the stored series"
+            }
+            Reason::AwaitsInterval => "is buffered until the scrape interval is known",
+            Reason::AwaitsScrapes => {
+                "is buffered until the other replicas have sent their scrapes of that time"
+            }
             Reason::AwaitsOwed => {
-                "waits for a sample or a stale marker that the better source owes"
+                "is buffered until the preferred replica sends its sample or a stale marker"
             }
-            Reason::AwaitsTargets => "waits until the replicas agree on its target",
-            Reason::AwaitsRetry => "waits for its next attempt",
-            Reason::AwaitsAnswer => "waits for the endpoints' answer",
-            Reason::AwaitsLeader => "waits for the node that leads",
+            Reason::AwaitsTargets => "is buffered until the replicas agree on its target",
+            Reason::AwaitsRetry => "is buffered for a retry",
+            Reason::AwaitsAnswer => "is sent, and the storage has not responded yet",
+            Reason::AwaitsLeader => "is buffered for the leading node",
         }
     }
 }

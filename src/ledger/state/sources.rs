@@ -116,6 +116,8 @@ pub struct Source {
     pub duplicates_until: i64,
     /// The source that was promoted before this one, and its newest sent sample at the change.
     pub predecessor: Option<(Slot, i64)>,
+    /// The predecessor was lost at the change, and has not been back since.
+    has_replaced_lost: bool,
     /// The running measurement of how many series this source shares with each other source.
     pub overlap: Option<OverlapCount<Slot>>,
     pub held_requests: usize,
@@ -238,7 +240,12 @@ impl Sources {
             if let Some(new) = self.promoted_in(seat).filter(|new| *new != old) {
                 let is_replica = self[old].seat == seat;
                 self[new].predecessor = is_replica.then_some((old, self[old].sent_until));
+                self[new].has_replaced_lost = true;
             }
+        }
+        for slot in slots {
+            let is_lost = self[slot].predecessor.is_some_and(|(it, _)| !self[it].is_live);
+            self[slot].has_replaced_lost &= is_lost;
         }
     }
 
@@ -262,6 +269,7 @@ impl Sources {
             sent_until: i64::MIN,
             duplicates_until: i64::MIN,
             predecessor: None,
+            has_replaced_lost: false,
             overlap: None,
             rank: 0,
             is_live: false,
@@ -389,9 +397,8 @@ impl Sources {
 
     /// Returns whether a promoted source has replaced one that is lost, and not yet forgotten.
     pub fn stands_in(&self, slot: Slot) -> bool {
-        self[slot]
-            .predecessor
-            .is_some_and(|(it, _)| !self[it].is_live && self[it].rank != usize::MAX)
+        let is_known = |(it, _): (Slot, i64)| self[it].rank != usize::MAX;
+        self[slot].has_replaced_lost && self[slot].predecessor.is_some_and(is_known)
     }
 
     /// Returns a source's rank for a sample at `time`; lower is better. A promotion does not affect
@@ -419,5 +426,29 @@ impl std::ops::Index<Slot> for Sources {
 impl std::ops::IndexMut<Slot> for Sources {
     fn index_mut(&mut self, Slot(place): Slot) -> &mut Source {
         &mut self.0[usize::from(place)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_stands_in_only_for_one_that_was_promoted_when_it_was_lost() {
+        let mut sources = Sources::default();
+        let mut stands_in_after = |ranking: [(u64, bool); 2]| {
+            let ranked = |(id, is_live)| RankedSource {
+                id: SourceId(id),
+                seat: 0,
+                is_live,
+                defers_to_preferred: false,
+            };
+            sources.on_election(&ranking.map(ranked));
+            sources.slot_of(SourceId(ranking[0].0)).is_some_and(|it| sources.stands_in(it))
+        };
+        assert!(!stands_in_after([(1, true), (2, true)]));
+        assert!(stands_in_after([(2, true), (1, false)]), "a failover");
+        assert!(!stands_in_after([(1, true), (2, true)]), "a failback");
+        assert!(!stands_in_after([(1, true), (2, false)]), "a standby's death");
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::base::limits::TIMESTAMP_PROBE_EVERY;
 use crate::base::time::UnixMillis;
+use crate::incidents::loss_list::{Loss, LossCause};
 use crate::proxy::conn::answer::FORWARDED;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::fan_out::{self, RetryOwner};
@@ -18,9 +19,8 @@ use crate::upstream::conn::EndpointId;
 use crate::upstream::delivery::Delivery;
 use crate::upstream::endpoint::{Endpoint, Recipient};
 use crate::upstream::exchange::{
-    OutgoingRequest, SendError, SendResult, error_message, log_taken, write_status,
+    OutgoingRequest, SendError, SendResult, error_message, write_status,
 };
-use crate::upstream::loss_list::{Loss, LossCause};
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::redirect::CredentialPolicy;
 use crate::wire::http::reply::Refusal;
@@ -170,7 +170,6 @@ impl SourceConn {
             Ok((upstream, answer)) if !Delivery::is_unfinished(protocol, &upstream, &answer) => {
                 let history = &request.config.endpoints.of(endpoint).history;
                 history.waiting.on_ended(|| digest_of(lent.outgoing.body()), || core.now());
-                log_taken(&core.send_context(&request.config), endpoint);
                 self.take_back(lent);
                 return self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await;
             }

@@ -10,11 +10,11 @@
 use crate::base::limits::SPLIT_ANSWER_BYTES_MAX;
 use crate::election::identity::IdentityConfig;
 use crate::election::replica_values::Sender;
+use crate::incidents::assumptions::{Assumption, Ground};
 use crate::ledger::io::body_reader::{BodyReader, DecodedBody, Message};
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::core::ReaderPlace;
 use crate::runtime::metrics::RequestOutcome;
-use crate::upstream::assumptions::{Assumption, Ground};
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::error::BodyError;

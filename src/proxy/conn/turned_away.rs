@@ -1,7 +1,7 @@
 //! Reports the metrics that their sender drops after a 4xx of ours.
 
 use super::{InboundRequest, SourceConn};
-use crate::upstream::loss_list::{Loss, LossCause};
+use crate::incidents::loss_list::{Loss, LossCause};
 use crate::wire::http::head::{Head, header_room};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::user_agent::is_retried;
@@ -21,10 +21,6 @@ impl SourceConn {
         let message = format!("Highlander answered {status} to {sender}: {why}");
         let harmless =
             (refusal == Refusal::Unauthorized).then(|| self.why_nothing_is_lost()).flatten();
-        if core.turned_away_log_limit.allows(core.now()) {
-            let outcome = harmless.as_deref().unwrap_or("a sender drops such a request");
-            core.log.warn(&format!("{message}; {outcome}"));
-        }
         if let Some(why) = harmless {
             return core.handle.login_error.note(core.now(), || format!("{message}; {why}"));
         }

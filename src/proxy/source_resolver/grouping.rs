@@ -95,8 +95,7 @@ impl SourceResolver {
 fn unattributed(address: IpAddr, tally: &GroupTally) -> String {
     format!(
         "several senders share the address {address}, and some requests have only a target's own value '{}' \
-         in --group-labels. Their group is unknown, so their samples may be stored twice or rejected (if \
-         that is a load balancer, list it in --trusted-proxies; else give each sender a highlander_group)",
+         in --group-labels. Their cluster is unknown, so their samples may be stored twice or rejected",
         String::from_utf8_lossy(&tally.value).escape_debug()
     )
 }

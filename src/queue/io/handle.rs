@@ -209,7 +209,7 @@ impl QueueHandle {
         self.skips.try_send(request).map_err(|_| "another skip is under way".to_owned())?;
         let replied = replied.recv_timeout(SKIP_TIMEOUT.times(2).into());
         replied.unwrap_or_else(|_| {
-            Err("the queue's sender does not answer: see the status".to_owned())
+            Err("the queue's thread does not respond: see the status".to_owned())
         })
     }
 

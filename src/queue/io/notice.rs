@@ -1,8 +1,8 @@
 //! Notices of a queue to the operator, and how they are logged: one line a minute of each kind, not
-//! one per request.
+//! one per request. An endpoint's failures and a backlog are [incidents](crate::incidents) instead.
 
 use crate::base::text::counted;
-use crate::base::time::{Millis, UnixMillis};
+use crate::base::time::Millis;
 use crate::queue::io::disk::DiskFault;
 use crate::runtime::log::Log;
 
@@ -29,17 +29,10 @@ const LOG_INTERVAL: Millis = Millis(60_000);
 pub struct QueueLogger {
     name: String,
     log: Log,
-    /// Limits the lines about requests that the endpoint has rejected for good.
-    rejected: LineLimiter,
     /// Limits the lines about requests that were dropped because they can't be sent.
     unsendable: LineLimiter,
-    /// Limits the lines about failed requests that will be retried.
-    refused: LineLimiter,
-    /// Limits the lines about denied requests that were moved out of the queue.
-    set_aside: LineLimiter,
     /// Limits the lines about denied requests that were deleted to make room.
     dropped_aside: LineLimiter,
-    backlog_logged_at: Option<Millis>,
 }
 
 /// Limits log lines of one kind, and counts the suppressed ones.
@@ -63,28 +56,8 @@ impl LineLimiter {
 
 impl QueueLogger {
     pub fn new(name: &str, log: Log) -> QueueLogger {
-        let (rejected, unsendable, refused, set_aside, dropped_aside) = Default::default();
-        let (name, backlog_logged_at) = (name.to_owned(), None);
-        QueueLogger {
-            name,
-            log,
-            rejected,
-            unsendable,
-            refused,
-            set_aside,
-            dropped_aside,
-            backlog_logged_at,
-        }
-    }
-
-    /// Logs that the endpoint has rejected a request, which is dropped.
-    pub fn on_rejected(&mut self, message: &str, now: Millis) {
-        if let Some(silent) = self.rejected.poll(now) {
-            let (name, more, reason) = (&self.name, more(silent), reason(message));
-            let line =
-                format!("endpoint '{name}' rejected a request, which is dropped{more}: {reason}");
-            self.log.error(&line);
-        }
+        let (unsendable, dropped_aside) = Default::default();
+        QueueLogger { name: name.to_owned(), log, unsendable, dropped_aside }
     }
 
     /// Logs that a request can't be sent, and is dropped.
@@ -98,59 +71,12 @@ impl QueueLogger {
         }
     }
 
-    /// Logs a failed request that will be retried.
-    pub fn on_refused(&mut self, message: &str, now: Millis) {
-        if let Some(silent) = self.refused.poll(now) {
-            let (name, more, reason) = (&self.name, more(silent), reason(message));
-            self.log.warn(&format!("endpoint '{name}' takes no requests now{more}: {reason}"));
-        }
-    }
-
-    /// Logs that the endpoint has denied a request, which is moved out of the queue and retried
-    /// later.
-    pub fn on_set_aside(&mut self, source: &str, message: &str, now: Millis) {
-        if let Some(silent) = self.set_aside.poll(now) {
-            let (name, more, source) = (&self.name, more(silent), source.escape_debug());
-            self.log.warn(&format!(
-                "endpoint '{name}' {message}; the requests of source '{source}' are set aside, and \
-                 tried again while the others go on{more}"
-            ));
-        }
-    }
-
     /// Logs that a set-aside request was dropped to make room.
     pub fn on_dropped_aside(&mut self, now: Millis) {
         if let Some(silent) = self.dropped_aside.poll(now) {
             let (name, more) = (&self.name, more(silent));
             self.log.error(&format!(
                 "queue of endpoint '{name}': a request that was set aside was dropped to make room{more}"
-            ));
-        }
-    }
-
-    /// Logs when the queue falls behind, or has caught up. `oldest` is the arrival time of the
-    /// oldest unsent record.
-    pub fn on_tick_100ms(
-        &mut self,
-        (records, bytes): (u64, u64),
-        oldest: Option<UnixMillis>,
-        at: UnixMillis,
-        now: Millis,
-    ) {
-        let age = oldest.map(|oldest| at.0.saturating_sub(oldest.0));
-        let age = Millis(age.and_then(|age| u64::try_from(age).ok()).unwrap_or_default());
-        let name = &self.name;
-        if age < LOG_INTERVAL {
-            if self.backlog_logged_at.take().is_some() {
-                self.log.info(&format!("queue of endpoint '{name}' has caught up"));
-            }
-        } else if self.backlog_logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL) {
-            self.backlog_logged_at = Some(now);
-            self.log.warn(&format!(
-                "queue of endpoint '{name}' is behind: {}, {bytes} bytes on disk, \
-                 the oldest is {} old",
-                counted(records, "record"),
-                Millis(age.0 / 1000 * 1000)
             ));
         }
     }
@@ -168,18 +94,18 @@ impl QueueLogger {
             }
             QueueNotice::DiskRecovered => self.log.info(&say("the disk works again".to_owned())),
             QueueNotice::Damaged(places) => {
-                self.log
-                    .error(&say(format!("{places} places were damaged: what was there is lost")));
+                self.log.error(&say(format!(
+                    "{places} places on disk were damaged, and the requests there are lost"
+                )));
             }
             QueueNotice::TailCut(bytes) => {
                 self.log.warn(&say(format!(
-                    "{bytes} bytes that were no whole record were cut off; some of that may have been \
-                     sent"
+                    "{bytes} bytes of an incomplete record were removed, as is normal after a crash"
                 )));
             }
             QueueNotice::MarkLost => {
                 self.log
-                    .warn(&say("how far it was sent is not known: some is sent again".to_owned()));
+                    .warn(&say("the position of the last sent request is lost, so some requests are sent again".to_owned()));
             }
             QueueNotice::Dropped(records) => {
                 self.log
@@ -187,11 +113,6 @@ impl QueueLogger {
             }
         }
     }
-}
-
-/// Returns an endpoint's error message from the status code on, as in "400: out of order".
-fn reason(message: &str) -> &str {
-    message.strip_prefix("answers ").unwrap_or(message)
 }
 
 /// Returns the phrase that tells how many similar log lines were suppressed, or nothing for 0.

@@ -23,6 +23,7 @@ use monoio::net::UnixStream;
 
 use crate::base::limits::{QUEUE_RECORDS_PER_TURN, TICK_100MS};
 use crate::base::time::{Millis, UnixMillis};
+use crate::incidents::loss_list::LossList;
 use crate::queue::dispatch::{Dispatch, SendSettings};
 use crate::queue::format::{RecordMeta, Sequence};
 use crate::queue::io::aside_files::AsideJobs;
@@ -40,7 +41,6 @@ use crate::runtime::pending_replies::PendingReplies;
 use crate::upstream::conn::{ConnPool, EndpointId};
 use crate::upstream::endpoint::{Endpoint, Endpoints, SendContext, Traffic, WaitingPlace};
 use crate::upstream::known_sources::KnownSources;
-use crate::upstream::loss_list::LossList;
 use crate::upstream::redelivery::Redelivery;
 use crate::wire::remote_write::series::SeriesHasher;
 use crate::wire::remote_write::series_set::{SeriesSet, SeriesSetReader};
@@ -544,8 +544,6 @@ impl QueueSenderState {
         depth.set_oldest(oldest);
         self.make_room_aside();
         self.publish_waiting();
-        let size = (depth.records(), depth.bytes());
-        self.logger.borrow_mut().on_tick_100ms(size, oldest, self.setup.clock.unix_now(), now);
         self.outputs.notices.try_iter().for_each(|notice| self.on_notice(&notice));
     }
 

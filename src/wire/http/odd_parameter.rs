@@ -26,10 +26,10 @@ pub fn find(target: &[u8]) -> Option<String> {
             }
             None => return None,
             Some(_) if PLACEHOLDERS.iter().any(|it| value.contains(it)) => {
-                format!("is '{}', a variable that nobody has expanded", quoted(&value))
+                format!("is '{}', a variable that was not expanded", quoted(&value))
             }
             Some(at) if *first_values[at].get_or_insert(value.clone()) != value => {
-                "has two values, of which the first counts".into()
+                "is given twice, so the first value is used".into()
             }
             Some(_) => return None,
         };
@@ -50,7 +50,7 @@ mod tests {
             ("highlander_source=$(POD_NAME)", "expanded"),
             ("highlander_group=%7B%7B.name%7D%7D", "expanded"),
             ("highlander_source=a?highlander_weight=5", "join them"),
-            ("highlander_group=a&highlander_group=b", "two values"),
+            ("highlander_group=a&highlander_group=b", "given twice"),
         ] {
             assert!(
                 find(format!("/w?{query}").as_bytes()).is_some_and(|it| it.contains(part)),

@@ -122,11 +122,11 @@ impl Refusal {
             Refusal::ProxyHeader(error) => (400, proxy_header_text(*error)),
             Refusal::Body(error) => (400, chunk_text(*error)),
             // Not 408: a Prometheus drops a request that gets a 4xx.
-            Refusal::HeadTimedOut => (503, "the head took too long"),
-            Refusal::BodyTimedOut => (503, "the body took too long"),
+            Refusal::HeadTimedOut => (503, "the request's headers took too long to arrive"),
+            Refusal::BodyTimedOut => (503, "the request's body took too long to arrive"),
             Refusal::BodyTooLarge => (413, "the body is larger than --max-body"),
             Refusal::BodyMalformed => (400, "the body is neither a snappy block nor a zstd frame"),
-            Refusal::Unauthorized => (401, "a name and a password are needed, and right ones"),
+            Refusal::Unauthorized => (401, "the user name or password is missing or wrong"),
             Refusal::NotLent => (403, "the endpoint's client certificate goes with writes only"),
             Refusal::NotRelabelled => {
                 (400, "the body can't be relabelled: it is malformed or above --max-decoded")
@@ -149,10 +149,12 @@ impl Refusal {
             Refusal::EndpointUnreachable => (502, "the endpoint can't be reached"),
             Refusal::EndpointUnreadable => (502, "the endpoint's answer is not HTTP"),
             Refusal::EndpointTimedOut => (504, "the endpoint did not answer in time"),
-            Refusal::EndpointRedirects => (502, "the endpoint redirects: its url must be the last"),
+            Refusal::EndpointRedirects => {
+                (502, "the storage redirects: configure the URL that it redirects to")
+            }
             Refusal::EndpointLacksCredentials => (503, "there are no credentials for the endpoint"),
-            Refusal::RateLimited(_) => (503, "an endpoint is at its rate limit, and answers 429"),
-            Refusal::EndpointPauses(_) => (503, "one endpoint fails, and another asks for a pause"),
+            Refusal::RateLimited(_) => (503, "the storage is at its rate limit, and answers 429"),
+            Refusal::EndpointPauses(_) => (503, "one storage fails, and another asks for a pause"),
             Refusal::EndpointTakesVersion1 => (
                 415,
                 "the endpoint takes only 1.0, and the body is malformed or above --max-decoded",
@@ -160,13 +162,15 @@ impl Refusal {
             Refusal::NoBodyMemory => (503, "no memory left for request bodies"),
             Refusal::TooManyGroups => (503, "more groups than --max-groups"),
             Refusal::TooManySources => (503, "more sources in the group than --max-sources"),
-            Refusal::PromotionChanged => (503, "the promoted source is changing"),
-            Refusal::Behind => (503, "earlier samples wait for an endpoint"),
-            Refusal::Ahead => (503, "more than --hold-window ahead of the stored samples"),
-            Refusal::PromotionReserved => (503, "waiting for the source that was promoted before"),
-            Refusal::HoldFull => (503, "no room to hold what is not delivered yet"),
+            Refusal::PromotionChanged => (503, "a failover is under way"),
+            Refusal::Behind => (503, "earlier samples are still waiting for the storage"),
+            Refusal::Ahead => {
+                (503, "its samples are more than --hold-window ahead of what is stored")
+            }
+            Refusal::PromotionReserved => (503, "waiting for the replica that was promoted before"),
+            Refusal::HoldFull => (503, "the buffer is full"),
             Refusal::HoldDirFailed => (503, "--hold-dir is full, or can't be written"),
-            Refusal::CopiesUnreadable => (400, "the copies can't be read"),
+            Refusal::CopiesUnreadable => (400, "the data from the other node can't be read"),
             Refusal::TooManyConnections => (503, "too many connections"),
             Refusal::NoLeader => (503, "no node leads this group"),
             Refusal::NotLeader => (MISDIRECTED, "this node does not lead the group"),

@@ -42,6 +42,10 @@ impl GroupTally {
 }
 
 impl GroupLabelNames {
+    pub fn names(&self) -> &[String] {
+        &self.0
+    }
+
     pub fn new(names: &[String]) -> GroupLabelNames {
         GroupLabelNames(names.to_vec())
     }

@@ -72,6 +72,7 @@ pub fn empty() -> Value {
         "version": env!("CARGO_PKG_VERSION"), "now": now_ms(), "up": 1000, "ready": true, "wrong": [], "groups": [],
         "verdict": mark("well", "all is well"), "losses": [], "missing": mark("well", "No loss is known"), "trial": false,
         "samples": { "received": 0, "text": "No samples are counted yet." }, "filled": { "most": [], "text": "" },
+        "incidents": [], "health": { "replicas": [], "replicas_up": 0, "replicas_down": 0, "storages": [], "nodes": [] },
         "handovers": [], "endpoints": [], "hold": { "bytes": 0, "limit": 1 }, "cluster": null, "cores": [],
     })
 }
@@ -92,6 +93,14 @@ pub fn group(tenant: &str, name: &str, promoted: &str, sources: Vec<Value>) -> V
 
 pub fn mark(severity: &str, text: &str) -> Value {
     json!({ "severity": severity, "text": text })
+}
+
+/// An incident that began four minutes ago.
+pub fn incident(severity: &str, title: &str, text: &str, remedy: &str) -> Value {
+    json!({
+        "kind": title, "severity": severity, "title": title, "text": text, "remedy": remedy,
+        "start": now_ms() - 240_000, "times": 1,
+    })
 }
 
 /// Each row is filled up to an hour with its first letter.

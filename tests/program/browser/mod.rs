@@ -6,6 +6,7 @@
 
 mod driver;
 mod fake;
+mod incident;
 mod real_pair;
 mod scene;
 mod stage;
@@ -45,7 +46,8 @@ fn a_failover_is_seen_as_it_happens_and_that_the_node_is_gone_too() {
     let _light = stage.source("acme", "metrics", "beta", 10);
     browser.until("document.querySelectorAll('#groups tbody tr').length === 2");
     browser.until_text("No loss is known");
-    browser.until_text("% saved.");
+    browser.run("document.querySelectorAll('main > details').forEach((it) => { it.open = true; })");
+    browser.until_text("% were duplicates.");
     let row = browser.run("return document.querySelector('#groups tbody').innerText").to_string();
     assert!(!row.contains("lost in") && !row.contains("\\t0/"), "{row}");
     // The standby pushes requests meanwhile, so that the hand-over has samples to bridge.
@@ -189,6 +191,19 @@ fn losses_are_acknowledged_with_a_click() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
+fn a_repair_command_stands_alone_with_a_button_that_copies_it() {
+    let document = scene::document(2);
+    let fake = Fake::start(document.clone());
+    let browser = Browser::start(&fresh_dir("browser-copy"));
+    browser.open(&fake.url());
+    browser.until_text("Replace each URL");
+    browser.click("#losses .command button");
+    browser.until_text("Copied");
+    assert_eq!(browser.run("return getSelection().toString()"), document["losses"][0]["repair"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
 fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
     let fake = Fake::start(fake::many(500, 0));
     let browser = Browser::start(&fresh_dir("browser-many"));
@@ -198,11 +213,16 @@ fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
     // The page shows changes without a reload, and groups in trouble come first.
     let mut troubled = fake::many(500, 1);
     troubled["groups"][321]["promoted"] = Value::Null;
-    troubled["groups"][321]["marks"] = json!([fake::mark("missing", "nothing is promoted")]);
-    troubled["wrong"] = json!(["nothing is promoted in group 'group-321' of tenant 'acme'"]);
+    troubled["groups"][321]["marks"] = json!([fake::mark("missing", "all replicas are silent")]);
+    troubled["incidents"] = json!([fake::incident(
+        "missing",
+        "all replicas are silent",
+        "no replica in group 'group-321' sends anything",
+        ""
+    )]);
     fake.show(troubled);
     browser.until("document.querySelector('.group .name').textContent === 'group-321'");
-    browser.until_text("nothing is promoted in group 'group-321' of tenant 'acme'");
+    browser.until_text("No replica in group 'group-321' sends anything");
     // A person who looks at all groups makes the page do the most work.
     let update = "const observer = new MutationObserver(() => {});
         observer.observe(document.querySelector('.group').parentElement,
@@ -322,7 +342,7 @@ fn take_pictures() {
     for (name, groups, width, height) in [
         ("one", 1, 1180, 900),
         ("thirty", 30, 1180, 1100),
-        ("thousand", 1000, 1180, 1100),
+        ("hundred", 100, 1180, 1100),
         ("narrow", 2, 390, 1900),
     ] {
         let fake = Fake::start(scene::document(groups));
@@ -330,7 +350,7 @@ fn take_pictures() {
             browser.prefer(scheme);
             browser.resize(width, height);
             browser.open(&fake.url());
-            browser.until_text("a replica lacks targets");
+            browser.until_text("is missing targets");
             if groups == 30 {
                 browser.run("document.querySelectorAll('.toggle')[1].click()");
             }

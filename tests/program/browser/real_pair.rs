@@ -74,8 +74,9 @@ fn an_unreachable_target_is_named_within_three_scrapes_and_a_refused_group_comes
     browser.open(&format!("http://{admin}/"));
     browser.until("document.querySelector('.group .why')?.textContent.includes('answers 404: 404 page not found')");
     assert!(browser.holds("document.querySelector('.group .name').textContent === 'wrong'"));
-    browser.until_text("Samples are refused in group 'wrong'");
+    browser.until_text("Samples in group 'wrong' are being lost");
     browser.until("document.querySelector('#losses code').textContent.includes('job=\"node\"')");
+    browser.run("document.querySelector('#details').open = true");
     browser.run(r#"document.querySelector('#series').value = 'up{instance="host9:9100"}'"#);
     browser.click("#question button");
     for known in
@@ -85,7 +86,7 @@ fn an_unreachable_target_is_named_within_three_scrapes_and_a_refused_group_comes
     }
     is_cut.store(true, Ordering::Relaxed);
     let named =
-        "in group 'pair', 'b' has 1 target that 'a' lacks: node / host9:9100, unreachable since";
+        "In group 'pair', 'b' has 1 target that 'a' lacks: node / host9:9100, unreachable since";
     crate::support::until("a scrape fails", || failed.load(Ordering::Relaxed) > 0);
     browser.until_text(named);
     assert!(failed.load(Ordering::Relaxed) <= 3);

@@ -1,14 +1,19 @@
 //! Documents of a busy node: a group whose samples are refused, a replica that lacks a target, past hand-overs.
 
 use highlander::base::time::UnixMillis;
+use highlander::incidents::kind::Kind;
 use highlander::runtime::log::local_time;
 use serde_json::{Value, json};
 
-use crate::browser::fake::{empty, group, handover, last_hour, mark, source};
+use crate::browser::fake::{empty, group, handover, incident, last_hour, mark, source};
 use crate::browser::stage::now_ms;
 
 const LIGHTER: Option<&str> = Some("its weight is smaller");
-const WORDS: &str = "endpoint 'mimir' answers 400: per-user series limit of 150000 exceeded";
+const WORDS: &str = "storage 'mimir' answers 400: per-user series limit of 150000 exceeded";
+const REPAIR: &str = "highlander repair --from 2027-01-03T03:02:00Z --to 2027-01-03T03:10:00Z --config \
+    /etc/highlander.yml --endpoint mimir --tenant research --storage URL --replica URL --replica URL";
+const NEEDS: &str = "Replace each URL: --storage is the storage's address for queries, and there is \
+    one --replica for each Prometheus server of the group.";
 
 /// One group has a lacking replica. From two on, another has refused samples.
 pub fn document(groups: usize) -> Value {
@@ -23,11 +28,15 @@ pub fn document(groups: usize) -> Value {
     let lacks = "in group 'checkout' of tenant 'shop', 'prom-ams' has 1 target that 'prom-fra' lacks: node / host9:9100";
     let lacks =
         format!("{lacks}, unreachable since {}", local_time(UnixMillis(now_ms() - 540_000)));
-    document["wrong"] = json!([lacks]);
-    document["verdict"] =
-        mark("wrong", "a replica lacks targets in group 'checkout' of tenant 'shop'");
+    let title = "replica 'prom-fra' in group 'checkout' of tenant 'shop' is missing targets";
+    let lacking = incident("wrong", title, &lacks, Kind::LackingTargets.wording().remedy);
+    let mut resolved = incident("wrong", "storage 'archive' was down", "", "");
+    (resolved["start"], resolved["end"]) =
+        ((now_ms() - 2_900_000).into(), (now_ms() - 2_770_000).into());
+    (document["wrong"], document["verdict"]) = (json!([lacks]), mark("wrong", title));
+    (document["incidents"], document["health"]) = (json!([lacking, resolved]), health(groups));
     document["samples"] = json!({
-        "received": 1, "text": "2,913,460,112 samples received, 1,456,981,020 stored: 50% saved.",
+        "received": 1, "text": "2,913,460,112 samples received, 1,456,981,020 stored: 50% were duplicates.",
     });
     let filled = json!({ "tenant": "shop", "group": "checkout", "name": "node / host9:9100", "scrapes": 36, "last": now_ms() });
     document["filled"] =
@@ -35,10 +44,13 @@ pub fn document(groups: usize) -> Value {
     if groups > 1 {
         document["missing"] =
             mark("missing", "Up to 184,000 samples are missing, and more are being lost");
-        let lost = "184000 samples of group 'batch' of tenant 'research' for endpoint 'mimir' were rejected";
-        document["wrong"] = json!([lost, lacks]);
-        document["verdict"] =
-            mark("missing", "samples are refused in group 'batch' of tenant 'research'");
+        let lost =
+            format!("184,000 samples of group 'batch' of tenant 'research' were rejected: {WORDS}");
+        let title = "samples in group 'batch' of tenant 'research' are being lost";
+        let losing = incident("missing", title, &lost, Kind::SamplesLost.wording().remedy);
+        (document["wrong"], document["incidents"]) =
+            (json!([lost, lacks]), json!([losing, lacking, resolved]));
+        document["verdict"] = mark("missing", &format!("{title} (and 1 more problem)"));
         (document["losses"], document["handovers"]) = (losses(), handovers());
     }
     document["endpoints"] = json!([
@@ -57,6 +69,31 @@ pub fn document(groups: usize) -> Value {
     document
 }
 
+fn health(groups: usize) -> Value {
+    let up = |name: &str, text: &str, hours: i64| json!({ "name": name, "state": "up", "severity": "well", "text": text, "since": now_ms() - hours * 3_600_000 });
+    let pairs = [
+        ("shop", "checkout", ["prom-fra", "prom-ams"]),
+        ("research", "batch", ["prom-0", "prom-1"]),
+    ];
+    let replicas = pairs.iter().take(if groups > 2 { 0 } else { groups }).flat_map(
+        |(tenant, group, names)| {
+            names.iter().zip(["promoted", "standby"]).map(move |(name, role)| {
+                let mut replica = up(name, role, 9);
+                (replica["tenant"], replica["group"]) = (json!(tenant), json!(group));
+                replica
+            })
+        },
+    );
+    let mut mimir = up("mimir", "", 76);
+    if groups > 1 {
+        mimir = json!({ "name": "mimir", "state": "rejecting samples", "severity": "wrong", "since": now_ms() - 240_000 });
+    }
+    json!({
+        "replicas": replicas.collect::<Value>(), "replicas_up": 2 * groups, "replicas_down": 0,
+        "storages": [mimir, up("archive", "", 1)], "nodes": [up("this node", "", 76), up("10.20.0.2:6746", "", 77)],
+    })
+}
+
 /// Writes out runs of letters, the oldest first.
 fn row(name: &str, runs: &[(&str, usize)]) -> (String, String) {
     (name.into(), runs.iter().map(|(letter, count)| letter.repeat(*count)).collect())
@@ -67,7 +104,7 @@ fn checkout() -> Value {
     (sources[0]["targets"], sources[0]["series"]) = (311.into(), 147_388.into());
     sources[1]["own_series"] = 812.into();
     let mut group = group("shop", "checkout", "prom-fra", sources);
-    group["marks"] = json!([mark("wrong", "a replica lacks targets")]);
+    group["marks"] = json!([mark("wrong", "replica 'prom-fra' is missing targets")]);
     let target =
         json!({ "name": "node / host9:9100", "why": "unreachable", "since": now_ms() - 540_000 });
     group["findings"] =
@@ -83,7 +120,7 @@ fn checkout() -> Value {
 fn batch() -> Value {
     let sources = vec![source("prom-0", 20, None, 2_300), source("prom-1", 10, LIGHTER, 4_100)];
     let mut group = group("research", "batch", "prom-0", sources);
-    group["marks"] = json!([mark("missing", "samples are refused")]);
+    group["marks"] = json!([mark("missing", "samples are being lost")]);
     group["last_hour"] =
         last_hour(&[row("prom-0", &[("=", 1)]), row("prom-1", &[(".", 1)])], "xxxxxxxx");
     group
@@ -117,10 +154,11 @@ fn losses() -> Value {
         r#"{__name__="job_runtime_seconds", instance="w17:8000", job="trainer", run="8f3a"}"#;
     json!([
         { "tenant": "research", "group": "batch", "cause": "rejected", "endpoint": "mimir", "from": now_ms() - 240_000,
-          "to": now_ms(), "present": true, "samples": 184_000, "requests": 0, "words": WORDS, "examples": [example] },
+          "to": now_ms(), "present": true, "samples": 184_000, "requests": 0, "words": WORDS, "examples": [example],
+          "repair": REPAIR, "repair_needs": NEEDS },
         { "tenant": "", "group": "edge", "cause": "silence", "endpoint": null, "from": now_ms() - 1_650_000,
           "to": now_ms() - 1_500_000, "present": false, "samples": 0, "requests": 0,
-          "words": "no source of the group pushed", "examples": [] },
+          "words": "no replica sent anything; Prometheus may still deliver this time", "examples": [] },
     ])
 }
 

@@ -143,7 +143,7 @@ fn the_program_takes_the_flags_and_the_configuration_of_a_pod() {
     let (code, output) = check("kubernetes-good", &key());
     assert_eq!(code, Some(0), "{output}");
     let warned = output.lines().filter(|line| !line.contains(" is good")).collect::<Vec<_>>();
-    assert!(warned.len() == 1 && warned[0].starts_with("--admin is reached"), "{output}");
+    assert!(warned.len() == 1 && warned[0].starts_with("--admin can be reached"), "{output}");
 }
 
 #[test]

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use highlander::base::limits::{LEAVE_MAX, LEDGER_TRANSFER_TIMEOUT};
+use highlander::incidents::kind::Kind;
 
 /// The default of `--shutdown-timeout`.
 const SHUTDOWN_SECONDS: u64 = 30;
@@ -101,6 +102,16 @@ fn each_alert_is_explained_and_nothing_else_is() {
     for alert in explained {
         let place = format!("runbook_url: RUNBOOK.md#{}\n", alert.to_lowercase());
         assert!(rules.contains(&place), "{alert}");
+    }
+}
+
+#[test]
+fn each_kind_of_fault_has_a_section_in_the_runbook_and_a_row_in_the_manual() {
+    let (runbook, manual) = (read("dist/RUNBOOK.md"), read("docs/operation.md"));
+    let explained = BTreeSet::from_iter(runbook.lines().filter_map(|it| it.strip_prefix("### ")));
+    assert_eq!(explained, Kind::ALL.iter().map(|it| it.name()).collect());
+    for kind in explained {
+        assert!(manual.contains(&format!("`{kind}`")), "{kind}");
     }
 }
 

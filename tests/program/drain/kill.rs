@@ -109,7 +109,7 @@ fn after_each_kill_all_that_was_acknowledged_is_sent_and_in_order() {
 }
 
 #[test]
-fn a_rejected_request_is_dropped_counted_and_logged_once() {
+fn a_rejected_request_is_dropped_and_counted() {
     let folder = Folder::new();
     let sink = Sink::start(|(_, number), _| match number % 3 {
         0 => answer(400, "", &format!("out of\norder {}", "x".repeat(5000))),
@@ -119,13 +119,5 @@ fn a_rejected_request_is_dropped_counted_and_logged_once() {
         Task { name: "reject", dir: folder.path(), sink: sink.address, in_flight: 1, from: &[1] };
     let lines = Process::start(&task).end();
     assert!(lines.iter().any(|line| line.ends_with("sent 20 rejected 10")), "{lines:?}");
-    let rejected: Vec<&String> =
-        lines.iter().filter(|line| line.contains(" rejected a ")).collect();
-    assert_eq!(rejected.len(), 1, "{lines:?}");
-    let text = format!(
-        "endpoint 'storage' rejected a request, which is dropped: 400: out of order {}",
-        "x".repeat(1000 - "out of order ".len())
-    );
-    assert!(rejected[0].ends_with(&text), "{}", rejected[0]);
     assert_eq!(sink.count(), 30);
 }

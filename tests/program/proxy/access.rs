@@ -202,7 +202,7 @@ fn a_fault_of_the_file_is_reported_with_its_line() {
             2,
             "its own",
         ),
-        ("rate_limit:\n  interval: 1s\n".to_owned(), 2, "answers 429"),
+        ("rate_limit:\n  interval: 1s\n".to_owned(), 2, "would answer 429"),
         ("tls_server_config:\n  cert_file: ours.pem\n".to_owned(), 1, "key_file: is needed"),
         (good.replace("ours.key", "none.key"), 3, "No such file"),
         (good.replace("ours.key", "ours.pem"), 3, "holds no key"),

@@ -165,14 +165,14 @@ fn an_impossible_action_is_refused_with_the_reason() {
     );
     assert_eq!(two.ask(&push_of("b", "t", "s")).status, 204);
     for (path, status, part) in [
-        ("/-/promote?source=s", 400, "which group?"),
+        ("/-/promote?source=s", 400, "several groups"),
         ("/-/promote?group=a", 400, "which source?"),
         ("/-/promote?grop=a&source=s", 400, "'grop' is none of"),
         ("/-/promote?group=a&group=b&source=s", 400, "twice"),
         ("/-/promote?group=b&source=s", 404, "group 'b' is not known here"),
         ("/-/unpin?group=a&source=x", 409, "it is 's' that is promoted"),
         ("/-/drain?source=x", 404, "not known here"),
-        ("/-/drain?source=s&group=a", 409, "nobody else is there"),
+        ("/-/drain?source=s&group=a", 409, "no other replica that is up"),
     ] {
         let (got, answer) = post(&proxy, path);
         let error = answer["error"].as_str().expect("an error");
@@ -205,7 +205,7 @@ fn one_that_has_several_sources_is_drained_as_a_whole() {
     assert_eq!(names, ["\"127.0.0.1\"", "\"127.0.0.1\""]);
     let (status, answer) = post(&proxy, "/-/drain?source=127.0.0.1");
     let error = answer["error"].as_str().unwrap_or_default();
-    assert!(status == 409 && error.contains("nobody else is there"), "{status} {answer}");
+    assert!(status == 409 && error.contains("no other replica that is up"), "{status} {answer}");
     let (status, answer) = post(&proxy, "/-/promote?source=127.0.0.1");
     assert!(status == 409 && answer["error"].to_string().contains("two sources"), "{answer}");
     proxy.running.stop();
@@ -276,7 +276,7 @@ fn a_node_is_looked_at_and_steered_from_a_terminal() {
     assert!(code == Some(0) && text.contains("\ndone after "), "{code:?} {text}");
     assert_eq!(group(&proxy)["promoted"], "b");
     let (code, text) = command(&admin, &["ctl", "pin"]);
-    assert!(code == Some(0) && text.contains("'b' is pinned to its seat\n"), "{code:?} {text}");
+    assert!(code == Some(0) && text.contains("'b' is now pinned\n"), "{code:?} {text}");
     let (code, text) = command(&admin, &["ctl", "drain", "--source", "b"]);
     assert!(code == Some(0) && text.contains("'a' is promoted"), "{code:?} {text}");
     assert_eq!(group(&proxy)["promoted"], "a");
@@ -290,7 +290,7 @@ fn a_node_is_looked_at_and_steered_from_a_terminal() {
     }
     proxy.running.stop();
     let (code, text) = command(&admin, &["status"]);
-    assert!(code == Some(1) && text.contains("the node needs --admin"), "{text}");
+    assert!(code == Some(1) && text.contains("Is Highlander running with --admin"), "{text}");
 }
 
 #[test]

@@ -145,7 +145,11 @@ fn pages_are_read_and_never_written_and_requests_follow_each_other_on_one_connec
     for (path, status, expected) in [
         ("/-/healthy", 200, "healthy\n"),
         ("/-/ready?x=y", 200, "ready\n"),
-        ("/api/v1/write", 404, "there is no such page\n"),
+        (
+            "/api/v1/write",
+            404,
+            "this is Highlander's admin port; send remote write to the port of --listen\n",
+        ),
         ("/-/healthy/", 404, "there is no such page\n"),
     ] {
         let answer = get(&mut client, path);
@@ -294,7 +298,10 @@ fn a_proxy_that_shuts_down_is_not_ready_but_healthy() {
     let stopping = std::thread::spawn(move || proxy.running.stop());
     until("it is not ready", || get(&mut admin, "/-/ready").status != 200);
     let answer = get(&mut admin, "/-/ready");
-    assert_eq!((answer.status, text(&answer).as_str()), (503, "it is about to end\n"));
+    assert_eq!(
+        (answer.status, text(&answer).as_str()),
+        (503, "this node is shutting down. No action is needed.\n")
+    );
     assert_eq!(get(&mut admin, "/-/healthy").status, 200);
     drop(release);
     assert_eq!(client.answer().status, 204);
@@ -346,7 +353,7 @@ fn await_peer(peer: &str) {
     let mut client = admin(&proxy);
     let answer = get(&mut client, "/-/ready");
     assert_eq!(answer.status, 503);
-    assert_eq!(text(&answer), "it does not know yet how the groups of the cluster stand\n");
+    assert!(text(&answer).starts_with("this node is joining its cluster"), "{answer:?}");
     assert_eq!(get(&mut client, "/-/healthy").status, 200);
     assert!(text(&get(&mut client, "/metrics")).contains("\nhighlander_cluster_settled 0\n"));
     let mut source = proxy.connect();

@@ -72,18 +72,18 @@ fn a_hand_over_that_does_not_end_is_named_and_the_node_is_not_ready_until_it_doe
     }
     is_down.store(true, Ordering::Relaxed);
     drop(a);
-    let text_of_it = "the hand-over from 'a' to 'b' has not ended";
+    let text_of_it = "the failover from 'a' to 'b' has not finished";
     await_fault(&proxy, "slow_handover", text_of_it, pause);
     let answer = get(&mut admin(&proxy), "/-/ready");
     assert_eq!(answer.status, 503);
-    assert!(text(&answer).contains("an endpoint that does not take what was held"), "{answer:?}");
+    assert!(text(&answer).contains("does not accept the buffered samples"), "{answer:?}");
     let address = proxy.running.admin_address().expect("there is one").to_string();
     let (code, text) = command(&address, &["status"]);
     assert!(code == Some(1) && text.contains(&format!("\nwrong: {text_of_it}")), "{text}");
     is_down.store(false, Ordering::Relaxed);
     until("it is ready", || get(&mut admin(&proxy), "/-/ready").status == 200);
     // The node is ready a moment before the thread of hand-overs says that this one goes on.
-    until("it is told no more", || !wrong(&proxy).iter().any(|text| text.contains("hand-over")));
+    until("it is told no more", || !wrong(&proxy).iter().any(|text| text.contains("failover")));
     assert_eq!(count(&proxy, "slow_handover"), 0.0);
     proxy.running.stop();
 }
@@ -108,11 +108,11 @@ fn sources_that_get_503_are_named_with_the_limit_that_they_met() {
     };
     push();
     assert_eq!(wrong(&proxy), Vec::<String>::new(), "one refusal is no fault");
-    await_fault(&proxy, "refusals", "some senders are answered 503: more groups", &mut push);
-    let place = "sources are answered 503: more sources in the group";
+    await_fault(&proxy, "refusals", "some senders get 503 from Highlander: more groups", &mut push);
+    let place = "senders get 503 from Highlander: more sources in the group";
     await_fault(&proxy, "refusals", place, &mut push);
-    await_fault(&proxy, "refusals", "answered 503: no room to hold", &mut push);
-    assert!(wrong(&proxy).iter().any(|text| text.contains("source 'b' is answered 503")));
+    await_fault(&proxy, "refusals", "503 from Highlander: its samples are more than", &mut push);
+    assert!(wrong(&proxy).iter().any(|text| text.contains("replica 'b' gets 503")));
     assert_eq!(get(&mut admin(&proxy), "/-/ready").status, 200, "others are served");
     proxy.running.stop();
 }
@@ -123,7 +123,7 @@ fn a_seat_that_changes_again_and_again_is_named_with_its_sources() {
     let proxy = with_admin(&endpoint);
     let mut client = proxy.connect();
     let mut weight = 0;
-    await_fault(&proxy, "restless_seat", "again and again between sources 'a' and 'b'", || {
+    await_fault(&proxy, "restless_seat", "again and again between replicas 'a' and 'b'", || {
         weight += 1;
         let source = ["a", "b"][weight % 2];
         let request = format!(
@@ -149,7 +149,7 @@ fn a_pair_that_has_lost_one_half_says_so_until_that_is_back() {
     std::thread::sleep(Duration::from_secs(6));
     assert_eq!(wrong(&proxy), Vec::<String>::new());
     b.stop();
-    let gone = "the default group has no standby any more: source 'b' has been gone for 30s";
+    let gone = "Only 'a' is left, so there is no standby";
     await_fault(&proxy, "lost_standby", gone, pause);
     let b = Source::start(&proxy, "b", 1, 2.0);
     until("it is back", || count(&proxy, "lost_standby") == 0.0);
@@ -178,7 +178,7 @@ fn sources_without_common_series_are_named_after_their_first_hand_over() {
     assert_eq!(wrong(&proxy), Vec::<String>::new(), "nothing has compared them yet");
     drop(a);
     await_hand_overs(&proxy, 1);
-    let part = "sources 'a' and 'b' have no series in common";
+    let part = "senders 'a' and 'b' have no series in common";
     await_fault(&proxy, "no_common_series", part, pause);
     assert_eq!(status(&proxy)["handovers"][0]["common_series"], false);
     proxy.running.stop();

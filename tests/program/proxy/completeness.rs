@@ -71,10 +71,13 @@ fn refused_samples_are_listed_with_group_times_number_message_and_examples() {
         let status = await_status(&rig.proxy, |it| it["losses"][0]["samples"] == 6);
         let loss = &status["losses"][0];
         let told = ["tenant", "cause", "from", "to", "words"].map(|key| loss[key].clone());
-        let words = format!("endpoint 'store' answers {code}: limit of series");
+        let words = format!("storage 'store' answers {code}: limit of series");
         assert_eq!(json!(told), json!(["full", cause, start, start + 2000, words]));
         assert!(loss["examples"][1].as_str().is_some_and(|it| it.contains("\"two\"")), "{loss}");
-        assert_eq!(status["verdict"]["text"], "samples are refused in tenant 'full'");
+        assert_eq!(
+            status["verdict"]["text"],
+            "samples in tenant 'full' are being lost (and 1 more problem)"
+        );
         assert_eq!(
             status["missing"]["text"],
             "Up to 6 samples are missing, and more are being lost"
@@ -87,7 +90,7 @@ fn refused_samples_are_listed_with_group_times_number_message_and_examples() {
             format!("highlander_loss_samples{{tenant=\"full\",group=\"\",cause=\"{cause}\"}}");
         assert_eq!((value(&metrics, &sample), promtool(&metrics).0), (Some(6.0), true));
         let (_, said) = rig.ctl(&["status"]);
-        assert!(said.contains("6 samples\n    endpoint 'store' answers"), "{said}");
+        assert!(said.contains("6 samples\n    storage 'store' answers"), "{said}");
         assert!(said.find("tenant 'full': led") < said.find("tenant 'fine': led"), "{said}");
     }
 }
@@ -108,7 +111,7 @@ fn assert_two_rounds_throttled(rig: &Rig, at: i64) {
     };
     let loss = loss(&await_status(&rig.proxy, |it| loss(it).is_some())).expect("it is there");
     let told = json!([loss["samples"], loss["from"], loss["words"]]);
-    assert_eq!(told, json!([2, at, "endpoint 'store' answers 429: too many series"]));
+    assert_eq!(told, json!([2, at, "storage 'store' answers 429: too many series"]));
     assert!(loss["examples"][0].is_string(), "{loss}");
 }
 
@@ -148,7 +151,7 @@ fn a_silence_is_never_all_well_and_is_remembered_over_a_restart() {
     let (proxy, push) = (start(), || request("a", 1, "", &scrape(&["one"], now_ms())));
     assert_eq!(proxy.connect().ask(&push()).status, 204);
     let status = await_status(&proxy, |it| it["losses"][0]["cause"] == "silence");
-    assert_eq!(status["verdict"]["text"], "nothing is promoted");
+    assert_eq!(status["verdict"]["text"], "all replicas are silent");
     let began = status["losses"][0]["from"].clone();
     assert!(
         status["losses"][0]["to"].is_null() && status["groups"][0]["sources"][0]["lost"] == true
@@ -198,7 +201,7 @@ fn a_target_that_one_replica_lacks_is_named_and_its_series_explained() {
     // The ledger knows an interval to 16 ms.
     let since = status["groups"][0]["findings"][0]["targets"][0]["since"].as_i64();
     assert!(since.is_some_and(|it| it.abs_diff(start + 5000) <= 16), "{wrong}");
-    assert_eq!(status["verdict"]["text"], "a replica lacks targets");
+    assert_eq!(status["verdict"]["text"], "replica 'a' is missing targets");
     let metrics = text(&get(&mut admin(&rig.proxy), "/metrics"));
     let lacking = "highlander_source_targets_lacking{tenant=\"\",group=\"\",source=\"a\"}";
     assert_eq!(value(&metrics, lacking), Some(1.0));
@@ -215,7 +218,7 @@ fn a_target_that_one_replica_lacks_is_named_and_its_series_explained() {
     let ahead = of_targets(&[("h1", 1.0)], start + 7300);
     assert_eq!(clients[1].ask(&request("b", 1, "", &ahead)).status, 204);
     let (code, said) = rig.ctl(&["explain", r#"load{instance="h1"}"#]);
-    assert!(code == Some(0) && said.contains("the round before; it waits for 'a'"), "{said}");
+    assert!(code == Some(0) && said.contains("the one before. Highlander waits for 'a'"), "{said}");
     let (code, said) = rig.ctl(&["explain", r#"load{instance=~"h."}"#]);
     assert!(code == Some(2) && said.contains("only = is understood"), "{said}");
 }
@@ -231,7 +234,7 @@ fn a_series_of_a_source_that_is_forwarded_unread_is_found_too() {
         204
     );
     let (_, said) = rig.ctl(&["explain", "one"]);
-    assert!(said.contains("'a' sends it") && said.contains("forwarded unread"), "{said}");
+    assert!(said.contains("'a' sends it") && said.contains("without decoding"), "{said}");
 }
 
 #[test]
@@ -266,26 +269,31 @@ fn each_node_reports_the_leaders_losses_which_outlive_it_and_of_its_end() {
         let status = await_status(it, |it| {
             it["missing"]["samples"] == 2 && says(it, "400: limit of series")
         });
-        assert_eq!(status["verdict"]["text"], "samples are refused");
+        assert_eq!(status["verdict"]["text"], "samples are being lost (and 1 more problem)");
     }
     let leader =
         usize::from(await_status(&nodes[1], Value::is_object)["losses"][0]["node"].is_null());
     nodes.remove(leader).running.stop();
     let address = format!("127.0.0.1:{}", ports[leader]);
-    let status =
-        await_status(&nodes[0], |it| says(it, &format!("node {address} has been gone since")));
+    let is_noted = |it: &Value| {
+        let gone = format!("node {address} was stopped at");
+        let mut open =
+            it["incidents"].as_array().into_iter().flatten().filter(|it| it["end"].is_null());
+        open.any(|it| it["severity"] == "note" && it["text"].to_string().contains(&gone))
+    };
+    let status = await_status(&nodes[0], is_noted);
     assert_eq!(
         (&status["losses"][0]["node"], &status["missing"]["samples"]),
         (&json!(address), &json!(2))
     );
     let metrics = text(&get(&mut admin(&nodes[0]), "/metrics"));
     assert!(
-        !metrics.contains("cause=\"rejected\"} 2") && metrics.contains("kind=\"node_gone\"} 1")
+        !metrics.contains("cause=\"rejected\"} 2") && metrics.contains("kind=\"node_gone\"} 0")
     );
     // The node comes back without a disk, and hears of its own loss.
     let back = with_admin_and(&storage.endpoint, node(&ports, leader));
     await_status(&back, |it| it["missing"]["samples"] == 2);
-    await_status(&nodes[0], |it| it.is_object() && !says(it, "has been gone"));
+    await_status(&nodes[0], |it| it.is_object() && !is_noted(it));
 }
 
 #[test]
@@ -373,9 +381,9 @@ fn a_source_that_gets_429_is_not_said_to_get_5xx() {
 #[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn senders_to_two_databases_or_workspaces_are_not_merged_unseen() {
     for (urls, sources, part) in [
-        (["/write?db=a&", "/write?db=b&"], ["a", "b"], "sources 'a' and 'b' differ in 'db'"),
+        (["/write?db=a&", "/write?db=b&"], ["a", "b"], "replicas 'a' and 'b' differ in 'db'"),
         (["/ws-1/write?", "/ws-2/write?"], ["a", "b"], "differ in the path"),
-        (["/write?key=geheim&", "/write?key=other&"], ["a", "a"], "source 'a' differ in 'key'"),
+        (["/write?key=geheim&", "/write?key=other&"], ["a", "a"], "replica 'a' differ in 'key'"),
     ] {
         let endpoint = Endpoint::storage();
         let proxy = with_admin_and(&endpoint, patient);
@@ -397,7 +405,8 @@ fn senders_to_two_databases_or_workspaces_are_not_merged_unseen() {
             it["wrong"].to_string().contains(part)
         });
         assert!(
-            !status.to_string().contains("geheim") && status["verdict"]["text"] == "URLs differ",
+            !status.to_string().contains("geheim")
+                && status["verdict"]["text"] == "the replicas are writing to different URLs",
             "{status:#}"
         );
     }

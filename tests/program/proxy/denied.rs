@@ -60,7 +60,7 @@ fn a_queue_keeps_what_is_answered_401_403_or_404_and_the_status_says_so() {
         assert_eq!([1, 2].map(|at| push(&rig, "a", "Bearer t", at)), [204; 2]);
         rig.await_wrong(&[
             &format!("{status}: not you"),
-            "of source 'a'",
+            "of replica 'a'",
             "in tenant 'a'",
             "queue",
         ]);
@@ -98,7 +98,7 @@ fn a_held_request_goes_with_the_newest_token_of_its_source() {
     let (storage, at) = (tokens.storage(), now_ms());
     let rig = Rig::start(&storage, Way::Direct);
     let mut new = fail_over(&rig.proxy, "Authorization: Bearer old\r\n", &[scrape(&["held"], at)]);
-    rig.await_wrong(&["401: token expired", "among the held requests"]);
+    rig.await_wrong(&["401: token expired", "have been buffered"]);
     let live = request("new", 1, "Authorization: Bearer new\r\n", &scrape(&["held"], at + 1));
     until("it is behind them no more", || new.ask(&live).status == 204);
     await_hand_overs(&rig.proxy, 1);
@@ -240,11 +240,11 @@ fn a_denied_source_holds_up_no_other_and_its_data_arrives_in_order_after_a_resta
     };
     (1..=5).for_each(|at| assert_eq!(both(&rig, at), [204; 2]));
     until("the other tenant's requests arrive", || storage.times("good") == [1, 2, 3, 4, 5]);
-    rig.await_wrong(&["401: token expired", "5 requests of source 'bad'", "beside the queue"]);
+    rig.await_wrong(&["401: token expired", "5 requests of replica 'bad'", "has set aside"]);
     assert_eq!(rig.status()["endpoints"][0]["queue"]["requests"], 5);
 
     let rig = start(&storage, rig.stop());
-    rig.await_wrong(&["5 requests of source", "has not pushed since the start"]);
+    rig.await_wrong(&["5 requests of replica", "not seen since the start"]);
     assert_eq!(both(&rig, 6), [204; 2]);
     until("the other tenant goes on", || storage.times("good").len() == 6);
     assert_eq!([7, 8].map(|at| push(&rig, "bad", "Bearer mended", at)), [204; 2]);
@@ -264,7 +264,7 @@ fn small_queue(storage: &Storage, on_full: &str) -> (Rig, impl Fn(i64) -> Vec<u8
     });
     assert_eq!(push(&rig, "bad", "Bearer wrong", 0), 204);
     assert_eq!(push(&rig, "other", "Bearer good", 0), 204);
-    rig.await_wrong(&["beside the queue"]);
+    rig.await_wrong(&["has set aside"]);
     let large = |at| {
         let message = [scrape(&["bad"], at), ballast(50_000)].concat();
         request("bad", 1, "X-Scope-OrgID: bad\r\nAuthorization: Bearer wrong\r\n", &message)
@@ -333,7 +333,7 @@ fn a_request_that_is_set_aside_outlives_the_rest_of_its_queue_and_stays_the_firs
     }
     let rig = start(&storage, folder);
     assert_eq!(push(&rig, "bad", "Bearer wrong", 1), 204);
-    rig.await_wrong(&["2 requests of source 'bad'"]);
+    rig.await_wrong(&["2 requests of replica 'bad'"]);
     tokens.set(&["Bearer wrong"]);
     until("both arrive", || storage.times("bad") == [0, 1]);
     rig.stop();
@@ -377,7 +377,7 @@ fn an_operator_skips_one_or_all_requests_of_a_source_that_is_set_aside() {
     let rig = start(&storage, Folder::new());
     (1..=4).for_each(|at| assert_eq!(push(&rig, "bad", "Bearer wrong", at), 204));
     assert_eq!(push(&rig, "other", "Bearer good", 1), 204);
-    let wrong = rig.await_wrong(&["4 requests of source 'bad'", "beside the queue"]);
+    let wrong = rig.await_wrong(&["4 requests of replica 'bad'", "has set aside"]);
     assert!(!rig.status().to_string().contains("Bearer"), "the status shows no secret");
     let (code, said) = rig.ctl(&["skip"]);
     assert!(code == Some(1) && said.contains("set aside: 'bad'"), "{said}");

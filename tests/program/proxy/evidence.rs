@@ -161,7 +161,7 @@ fn a_silent_group_gives_way_to_a_new_one() {
     until("the new group is taken", || {
         Server::new(&rig, "c&highlander_group=new", 1, start).push(5).status == 204
     });
-    rig.await_wrong(&["nothing is promoted", "ctl retire"]);
+    rig.await_wrong(&["no replica", "ctl retire"]);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn applications_beside_a_pair_are_forwarded_unless_they_give_a_weight() {
     }
     let has = |app| storage.endpoint.got().iter().any(|it| it.head.contains(app));
     assert_eq!(["app=1", "app=2", "app=3"].map(has), [true, true, false]);
-    rig.await_wrong(&["requests of source 'c' are discarded"]);
+    rig.await_wrong(&["requests of replica 'c' are discarded"]);
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn discarded_requests_are_named_and_listed_after_a_failover() {
     until("the standby is named", || {
         a.ask(&otlp("highlander_source=a&highlander_weight=5"));
         push_b();
-        rig.status()["notes"].to_string().contains("source 'b' are discarded")
+        rig.status()["notes"].to_string().contains("replica 'b' are discarded")
     });
     drop(a);
     until("the failover's cost is listed", || {

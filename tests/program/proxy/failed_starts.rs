@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use highlander::upstream::loss_list::LossCause;
+use highlander::incidents::loss_list::LossCause;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -103,7 +103,7 @@ fn after_two_panics_on_the_files_they_are_kept_aside_and_the_status_lists_the_lo
     assert_eq!(loss["cause"], LossCause::Dropped.name());
     assert!(loss["from"].as_i64().is_some_and(|it| it <= scene.start), "{loss}");
     assert!(loss["to"].as_i64().is_some_and(|it| (last_held..now_ms()).contains(&it)), "{loss}");
-    assert_eq!(status["wrong"][0], "an unknown number of samples were dropped");
+    assert!(status["wrong"][0].to_string().contains("an unknown number of samples were dropped"));
     let metrics = text(&get(&mut admin(&proxy), "/metrics"));
     assert_eq!(value(&metrics, "highlander_faults{kind=\"samples_lost\"}"), Some(1.0));
 }

@@ -148,14 +148,14 @@ fn a_gap_that_a_slow_standby_fills_is_shown_and_gap_wait_ends_it() {
     };
     until_slowly("the delay exceeds the window", || {
         step(&mut pair);
-        metric(&rig, DELAY) > 3.0 && says(&rig, "answered 503")
+        metric(&rig, DELAY) > 3.0 && says(&rig, "getting 503")
     });
     let parts =
-        ["the promoted source 'a'", "503 since", "standby source 'b' to fill", "--gap-wait"];
+        ["the promoted replica 'a'", "503 since", "standby replica 'b' to fill", "--gap-wait"];
     let sentence = rig.await_wrong(&parts);
-    assert!(sentence.contains("the endpoints take what is sent"), "{sentence}");
+    assert!(sentence.contains("The storage is accepting requests"), "{sentence}");
     assert!(rig.status()["groups"][0]["promoted_delay"].as_u64() > Some(3_000));
-    assert!(rig.ctl(&["status"]).1.contains("standby source 'b' to fill"));
+    assert!(rig.ctl(&["status"]).1.contains("standby replica 'b' to fill"));
     assert!(!says(&rig, "see what"));
 
     // The standby keeps filling, and would need five minutes.
@@ -182,7 +182,7 @@ fn give_up_a_fill(storage: &Storage, window: &str, names: &[&str], count: f64) -
         counted >= count && counted == metric(&rig, listed)
     });
     assert!(loss(&rig, "refused").is_some_and(|it| it["examples"][0].is_string()));
-    until("nothing is said to wait", || !says(&rig, "among the held requests"));
+    until("nothing is said to wait", || !says(&rig, "have been buffered"));
     is_filled
 }
 
@@ -220,7 +220,10 @@ fn in_an_outage_the_status_names_the_standby_whose_samples_hold_up_the_promoted_
     let mut next = HEALTHY + 1;
     until_slowly("the status says why", || {
         next += i64::from(pair.push(A, next, GOOD) == 204);
-        says(&rig, "refuses earlier samples of standby source 'b' (the latest requests have all")
+        says(
+            &rig,
+            "earlier samples of standby replica 'b'. The latest requests to the storage have all",
+        )
     });
     is_down.store(false, Ordering::SeqCst);
     until("nothing waits", || metric(&rig, DELAY) == 0.0 && !says(&rig, "earlier samples of"));
@@ -247,8 +250,11 @@ fn the_promoted_sources_refused_samples_block_only_their_series_until_they_are_s
     let (code, said) = rig.ctl(&["skip"]);
     assert!(code == Some(1) && said.contains("no held sample"), "{said}");
     let next = block_a_series(&rig, &mut pair, &is_picky);
-    let parts =
-        ["1 held sample of the promoted source 'a'", "__name__=\"bad:sum\"", "ctl skip --group ''"];
+    let parts = [
+        "1 buffered sample of the promoted replica 'a'",
+        "__name__=\"bad:sum\"",
+        "ctl skip --group ''",
+    ];
     rig.await_wrong(&parts);
     for round in next..next + 30 {
         assert_eq!(pair.push(A, round, &["up", "work", BAD_RULE]), 204);
@@ -305,7 +311,7 @@ fn in_a_cluster_each_node_names_refused_samples_and_the_leader_skips_them() {
     assert_eq!(ask(&leader.proxy, &first).status, 204);
     let mut pair = Pair::start(other, &["up", "work", BAD_RULE]);
     block_a_series(other, &mut pair, &is_picky);
-    other.await_wrong(&["on node", "of the promoted source 'a'", "ctl skip"]);
+    other.await_wrong(&["on node", "of the promoted replica 'a'", "ctl skip"]);
     let (code, said) = other.ctl(&["skip"]);
     assert!(code == Some(1) && said.contains("another node leads"), "{said}");
     assert_eq!(leader.ctl(&["skip"]).0, Some(0));

@@ -166,7 +166,7 @@ fn a_full_folder_refuses_the_standby_and_not_the_promoted_source() {
 fn a_folder_of_another_process_or_of_a_later_release_is_left_alone() {
     let (endpoint, folder) = (Endpoint::storage(), Folder::new());
     let _proxy = Proxy::with("epoll", endpoint.address, holding(&folder));
-    assert!(refusal(&folder).contains("another process has it"));
+    assert!(refusal(&folder).contains("another Highlander process is using it"));
     let folder = Folder::new();
     fs::create_dir(folder.path().join("hold")).expect("it is ours");
     fs::write(folder.path().join("hold/000000000001.hold"), "HLHOLD2\n").expect("it is ours");

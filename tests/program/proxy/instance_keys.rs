@@ -42,6 +42,6 @@ fn ended_keys_of_an_instance_are_used_and_their_denial_costs_no_data() {
     };
     until("the keys are used", || push("one") == 204);
     is_down.store(true, Ordering::SeqCst);
-    program.line_with("gets no credentials");
+    program.line_with("its credentials: ");
     assert_eq!(["two", "denied", "denied"].map(push), [204, 503, 503]);
 }

@@ -335,7 +335,7 @@ fn two_senders_that_nothing_tells_apart_are_named() {
         for replica in 0..2 {
             pair.send(0, "prometheus.WriteRequest", &pair.scrape(replica, round, &[("work", 1.0)]));
         }
-        pair.page("/status").contains("sends each series twice")
+        pair.page("/status").contains("each series comes twice")
     });
 }
 

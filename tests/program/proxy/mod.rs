@@ -3,7 +3,7 @@
 
 mod access;
 mod actions;
-mod admin;
+pub mod admin;
 mod admin_faults;
 mod admin_metrics;
 mod answers;

@@ -72,7 +72,7 @@ fn a_redirect_that_is_followed_is_reported_once() {
     }
     assert_eq!(storage.got().len(), 3);
     let told = format!(
-        "endpoint '{}' redirects to {location}: set that url, or each request goes out twice",
+        "storage '{}' redirects to {location}, so each request goes out twice. Configure the URL that it redirects to.",
         first.address
     );
     assert!(node.wrong().contains(&told), "{:?}", node.wrong());
@@ -103,7 +103,7 @@ fn an_invalid_series_is_reported_with_its_labels_and_the_endpoints_error_message
          dropped: {{__name__=\"bad\", zone=\"a\", zone=\"b\"}}",
         endpoint.address
     );
-    let lines = node.logged("dropped");
+    let lines = node.logged("took all but");
     assert!(lines.len() == 1 && lines[0].ends_with(&told), "{lines:?}");
 }
 
@@ -112,9 +112,9 @@ fn replicas_that_differ_in_a_label_are_reported_with_the_flag_that_takes_it_out(
     let endpoint = Endpoint::storage();
     let node = Node::start(&endpoint);
     let mut sources = [("a", 5), ("b", 1)].map(|it| (it, Client::connect(node.address)));
-    let told = "sources 'a' and 'b' send the same series but for the label 'replica': after a failover \
+    let told = "'a' and 'b' send the same series except for the label 'replica', so after a failover \
                 the storage has each series twice. If they are replicas, set --replica-labels replica. If they are \
-                servers of two sites, give each a highlander_group";
+                servers of two sites, give each its own highlander_group.";
     // To list the series takes ten seconds at least.
     let deadline = Instant::now() + 3 * PATIENCE;
     while !node.wrong().iter().any(|text| text == told) {
@@ -143,23 +143,21 @@ fn the_log_reports_when_an_endpoint_begins_and_stops_to_refuse() {
     for (name, status) in [statuses, statuses].concat() {
         assert_eq!(source.ask(&request("a", 1, &[name])).status, status);
     }
-    let mut lines = Vec::new();
-    until("the end is logged", || {
+    let count = |lines: &[String], parts: [&str; 2]| {
+        lines.iter().filter(|line| parts.iter().all(|it| line.contains(it))).count()
+    };
+    let (mut lines, name) = (Vec::new(), format!("storage '{}'", storage.endpoint.address));
+    until("each start has its end", || {
         std::thread::sleep(Duration::from_millis(100));
         assert_eq!(source.ask(&request("a", 1, &["good"])).status, 204);
-        lines.extend(
-            program
-                .lines
-                .try_iter()
-                .filter(|it| it.contains(&format!("endpoint '{}'", storage.endpoint.address))),
-        );
-        lines.len() > statuses.len()
+        lines.extend(program.lines.try_iter());
+        let begun = count(&lines, ["incident: ", ""]);
+        begun > 0 && count(&lines, ["resolved: ", ""]) == begun
     });
-    for (line, (words, status)) in lines.iter().zip(statuses) {
-        assert!(
-            line.ends_with(&format!("refuses requests: it answers {status}: {words}")),
-            "{lines:?}"
-        );
+    for (words, status) in [statuses[0], statuses[2]] {
+        let line = format!("incident: {name} answers {status}: {words}");
+        assert_eq!(count(&lines, [&line, ""]), 1, "{lines:?}");
     }
-    assert!(lines[3].contains("takes requests again: it has refused 6 within"), "{lines:?}");
+    assert_eq!(count(&lines, [" denied: storage", "401: denied"]), 1, "{lines:?}");
+    assert_eq!(count(&lines, ["resolved: ", &name]), 2, "{lines:?}");
 }

@@ -123,7 +123,7 @@ fn without_a_writable_home_it_starts_and_says_what_a_restart_would_cost() {
     fs::write(host.folder.path().join(".local"), "").expect("a new file");
     let _running = host.start(&endpoint, "");
     assert_eq!(Client::connect(host.listen).ask(&of_promoted(now_ms(), 0)).status, 204);
-    assert!(host.status().contains("held samples are only in memory"));
+    assert!(host.status().contains("buffered samples are only in memory"));
 }
 
 #[test]

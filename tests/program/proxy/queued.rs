@@ -305,7 +305,7 @@ fn a_queue_in_use_by_another_process_is_refused() {
     let first = Proxy::run(config.clone());
     let error = server::start(config.clone()).err().expect("it has a lock");
     assert!(matches!(error, StartError::Queue(..)), "{error}");
-    assert!(error.to_string().ends_with("another process has it"), "{error}");
+    assert!(error.to_string().ends_with("another Highlander process is using it"), "{error}");
     first.running.stop();
     Proxy::run(config).running.stop();
 }

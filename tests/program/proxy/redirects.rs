@@ -148,7 +148,7 @@ fn redirects_without_end_are_given_up() {
     let proxy = with_admin(&circle);
     assert_eq!(proxy.connect().ask(&one(1.0)).status, 502);
     assert_eq!(circle.got().len(), 11);
-    assert!(wrong(&proxy).contains("there is no end of them"));
+    assert!(wrong(&proxy).contains("there are too many redirects"));
 }
 
 #[test]
@@ -159,6 +159,6 @@ fn an_endpoints_refusal_is_named_with_its_error_message() {
     });
     let proxy = with_admin(&strict);
     assert_eq!(proxy.connect().ask(&one(1.0)).status, 400);
-    let expected = format!("endpoint '{}' answers 400: out of order", strict.address);
+    let expected = format!("storage '{}' answers 400: out of order", strict.address);
     assert!(wrong(&proxy).contains(&expected), "{}", wrong(&proxy));
 }

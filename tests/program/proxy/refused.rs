@@ -59,12 +59,7 @@ fn series_of_a_receiver_that_is_away_wait_at_their_source_and_cost_no_further_re
         tries += 1;
         sleep(Duration::from_millis(200));
     }
-    rig.await_wrong(&[
-        "503: target not available",
-        "since 20",
-        "1 request of source 'a'",
-        "waits at the source",
-    ]);
+    rig.await_wrong(&["503: target not available", "since 20", "Replica 'a' has been retrying"]);
     let waiting = &rig.status()["endpoints"][0]["waiting"][0];
     let waited = now_ms() - waiting["since"].as_i64().expect("a time");
     assert!(waited >= OUTAGE.as_millis() as i64 - 1000, "{waiting}");
@@ -88,7 +83,7 @@ fn a_storage_that_is_down_but_acknowledges_what_it_drops_costs_a_queue_no_sample
     for at in 1..=3 {
         assert_eq!(source.ask(&request("a", 1, "", &scrape(&names(2), at))).status, 204);
     }
-    rig.await_wrong(&["500: no ingester", "of source 'a'", "front of the queue", "ctl skip"]);
+    rig.await_wrong(&["500: no ingester", "of replica 'a'", "front of the queue", "ctl skip"]);
     sleep(OUTAGE * 2);
     is_well.store(true, Ordering::SeqCst);
     until("the queue is empty", || storage.times("s1").contains(&3));
@@ -136,7 +131,7 @@ fn assert_only_the_invalid_series_is_lost(storage: &Storage, rig: &Rig, at: i64)
     assert_eq!(times, [vec![at], vec![], vec![at], vec![at]]);
     let loss = &await_status(&rig.proxy, |it| it["losses"][0].is_object())["losses"][0];
     let told = ["cause", "samples", "words"].map(|key| loss[key].clone());
-    assert_eq!(json!(told), json!(["invalid", 1, "endpoint 'store' answers 500: invalid labels"]));
+    assert_eq!(json!(told), json!(["invalid", 1, "storage 'store' answers 500: invalid labels"]));
     assert!(loss["examples"][0].as_str().is_some_and(|it| it.contains("twice")), "{loss}");
 }
 
@@ -249,7 +244,7 @@ fn a_replay_keeps_the_pause_that_a_429_asks_for() {
     });
     let rig = Rig::start(&storage, Way::Direct);
     let _new = fail_over(&rig.proxy, "", &[scrape(&["held"], now_ms())]);
-    rig.await_wrong(&["429: slow down", "of source 'new'", "among the held requests"]);
+    rig.await_wrong(&["429: slow down", "of replica 'new'", "have been buffered"]);
     until("it arrives", || storage.times("held").len() == 1);
     let tries = tries.lock().expect("no test panics in here").clone();
     assert!(tries.len() == 2 && tries[1] - tries[0] >= Duration::from_millis(1990), "{tries:?}");
@@ -328,7 +323,7 @@ fn an_operator_skips_the_request_that_blocks_a_queue_and_learns_what_it_held() {
         }
         rig.await_wrong(&[words, "highlander ctl skip --endpoint store"]);
         let (code, said) = rig.ctl(&["skip", "--endpoint", "other"]);
-        assert!(code == Some(1) && said.contains("these have a queue: store"), "{said}");
+        assert!(code == Some(1) && said.contains("These have a queue: store"), "{said}");
         let (code, said) = rig.ctl(&["skip", "--endpoint", "store"]);
         assert_eq!(code, Some(0), "{said}");
         for part in ["of source 'a'", "2 samples of 2 series", "{__name__=\"bad\"}", words] {

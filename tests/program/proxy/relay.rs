@@ -90,7 +90,7 @@ fn a_follower_that_cannot_connect_sends_its_senders_on_until_it_leads() {
     client.assert_closed();
     let answer = readiness(&follower);
     assert!(
-        answer.status == 503 && text(&answer).contains("takes no relayed requests"),
+        answer.status == 503 && text(&answer).contains("can't be reached from here"),
         "{answer:?}"
     );
     drop(keeps);

@@ -202,8 +202,8 @@ fn a_bad_file_leaves_the_old_configuration_whole_and_every_fault_is_said() {
     assert_eq!(after, began);
     let status = rig.status();
     let wrong = status["wrong"][0].as_str().expect("something is wrong");
-    assert!(wrong.contains("refused: --instance-id") && wrong.contains("(2 more)"), "{wrong}");
-    assert_eq!(status["ready"], true, "it goes on as before");
+    assert!(wrong.contains("applies: --instance-id") && wrong.contains("(2 more)"), "{wrong}");
+    assert_eq!(status["ready"], true, "the previous rules still apply");
     let place = rig.proxy.running.admin_address().expect("there is one").to_string();
     let (code, message) = command(&place, &["ctl", "reload"]);
     assert!(

@@ -193,7 +193,7 @@ fn the_results_of_one_rule_in_two_shards_stay_two_series_through_a_failover() {
     let (start, failover) = (now_ms(), PLACED + 4);
     (0..failover).for_each(|round| push_round_by(Pod::push_with_rule, &mut pods, start, round));
     let wrong = status(&proxy)["wrong"].to_string();
-    assert!(wrong.contains("the shard of '1-a' keeps its replica label"), "{wrong}");
+    assert!(wrong.contains("those of '1-a' keep their replica label"), "{wrong}");
     assert!(wrong.contains(RECORDED), "{wrong}");
     pods.remove(0);
     let mut rounds = failover..failover + 80;

@@ -198,7 +198,7 @@ fn an_acknowledged_loss_leaves_the_headline_and_a_present_fault_stands_above_it(
     };
     let said = lose();
     assert!(
-        said.starts_with("Up to 1 sample is missing, and more") && !said.contains("1 samples"),
+        said.contains("\nUp to 1 sample is missing, and more") && !said.contains("1 samples"),
         "{said}"
     );
     assert_eq!(
@@ -207,10 +207,11 @@ fn an_acknowledged_loss_leaves_the_headline_and_a_present_fault_stands_above_it(
     );
     assert_eq!(rig.ctl(&["acknowledge"]), (Some(0), "acknowledged 1 period of losses\n".into()));
     let said = rig.ctl(&["status"]).1;
-    let begin = "an endpoint fails\nwrong: endpoint 'store' answers 400: too old\nNo loss is known but those";
+    let begin = "storage 'store' is rejecting samples\nwrong: storage 'store' answers 400: too old";
+    assert!(said.contains("\nAll known losses are acknowledged"), "{said}");
     assert!(said.starts_with(begin) && said.contains("1 sample, acknowledged"), "{said}");
     std::thread::sleep(std::time::Duration::from_millis(5));
-    assert!(lose().starts_with("Up to 1 sample is missing, and more"));
+    assert!(lose().contains("\nUp to 1 sample is missing, and more"));
 }
 
 #[test]

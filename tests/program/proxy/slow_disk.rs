@@ -87,7 +87,7 @@ fn a_disk_that_hangs_refuses_the_standby_and_holds_up_nobody_else() {
     assert_eq!((unwritten, node.page("/-/healthy").as_str()), (Some(2.0), "healthy\n"));
     drop((a, b, other));
     node.program.signal(Signal::TERM);
-    node.program.line_with("--hold-dir has not taken the last records");
+    node.program.line_with("were not written to --hold-dir");
 }
 
 #[test]

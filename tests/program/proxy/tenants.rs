@@ -219,10 +219,10 @@ fn a_standby_with_other_credentials_is_named_unless_it_is_known_to_be_a_replica(
         rounds_named += remarks(named).len();
         std::thread::sleep(Duration::from_millis(500));
     }
-    let remark = "the credentials of standby source 's2' differ from \
-                  those of the promoted source 's1', and only that one is stored (if they are \
-                  different tenants, set --tenant-headers Authorization; if they are replicas, \
-                  give them the same highlander_group)";
+    let remark = "the credentials of standby replica 's2' differ from those of the promoted \
+                  replica 's1', and only the promoted one is stored. If they are different \
+                  tenants, set --tenant-headers Authorization. If they are replicas, give them \
+                  the same highlander_group.";
     assert_eq!(remarks(named), [remark]);
     let metrics = text(&get(&mut admin(named), "/metrics"));
     assert_eq!(value(&metrics, "highlander_faults{kind=\"other_credentials\"}"), Some(1.0));

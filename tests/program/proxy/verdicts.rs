@@ -27,6 +27,37 @@ fn a_span_that_no_replica_has_delivered_is_a_loss() {
 }
 
 #[test]
+fn a_silence_is_withdrawn_when_its_time_is_delivered_after_all() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, soon_lost);
+    // The rounds from 10 on lie in the silence, and after it.
+    let mut pair = Server::pair(&rig, now_ms() - 99_000);
+    play(&mut pair, 0..10);
+    until("the silence is listed", || rig.status()["losses"][0]["cause"] == "silence");
+    let (began, mut round) = (now_ms(), 10);
+    until("it is withdrawn", || {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        // A repeated round keeps the sources alive until the next one is due.
+        play(&mut pair, round..round + 1);
+        round = 11 + (now_ms() - began) / 10_000;
+        rig.status()["losses"] == serde_json::json!([])
+    });
+}
+
+#[test]
+fn rejected_metadata_is_a_note_because_no_sample_is_lost() {
+    let storage = Storage::start(|_| Verdict::refuse(400, "a help text is too long"));
+    let rig = rig_with(&storage, never_lost);
+    // Field 3 of a write request, with a metric's name.
+    let metadata = request("a", 1, "", b"\x1a\x06\x12\x04work");
+    assert_eq!(rig.proxy.connect().ask(&metadata).status, 400);
+    let status = rig.status();
+    assert_eq!([&status["wrong"], &status["losses"]], [&serde_json::json!([]); 2]);
+    assert_eq!(status["incidents"][0]["severity"], "note", "{status:#}");
+    assert!(status["incidents"][0]["text"].to_string().contains("help text"), "{status:#}");
+}
+
+#[test]
 fn a_group_that_does_not_return_after_a_restart_is_missed_until_it_is_retired() {
     let (storage, folder) = (Storage::start(|_| Verdict::take()), Folder::new());
     let with_state = |cli: &mut Cli| {
@@ -47,7 +78,7 @@ fn a_group_that_does_not_return_after_a_restart_is_missed_until_it_is_retired() 
     });
 
     let rig = rig_with(&storage, with_state);
-    rig.await_wrong(&["nothing is promoted", "highlander ctl retire"]);
+    rig.await_wrong(&["no replica", "highlander ctl retire"]);
     assert_eq!(rig.ctl(&["retire"]).0, Some(0));
     until("all is well", || rig.status()["wrong"] == serde_json::json!([]));
 }

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{LedgerDriver, NotedLoss, OtherHolder, Reports};
-use crate::base::text::{counted, shortened};
+use crate::base::text::shortened;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
+use crate::incidents::assumptions::{Assumption, Ground};
+use crate::incidents::loss_list::{EXAMPLE_BYTES_MAX, Loss, LossCause};
+use crate::incidents::tracker::QUIET;
 use crate::ledger::group_ledger::inspection::SeriesFacts;
 use crate::ledger::io::body_reader::OutgoingContent;
 use crate::ledger::io::context::Moment;
@@ -16,20 +19,19 @@ use crate::ledger::reports::refused::{RefusedSamples, RetriedRequest};
 use crate::ledger::reports::timeline::Activity;
 use crate::ledger::rule::LedgerRole;
 use crate::ledger::state::held::Custody;
-use crate::upstream::assumptions::{Assumption, Ground};
-use crate::upstream::loss_list::{EXAMPLE_BYTES_MAX, Loss, LossCause};
 use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 const LATE_MESSAGE: &str = "they came after newer samples of their series were stored";
-const THROTTLED_MESSAGE: &str = "an endpoint answered 429, and their sender does not try again";
-const REFUSED_MESSAGE: &str = "an endpoint kept answering 5xx or 429 to these samples of a standby, \
-                               while it took the promoted source's";
+const THROTTLED_MESSAGE: &str =
+    "the storage answered 429 (rate limit), and their sender does not retry that";
+const REFUSED_MESSAGE: &str = "the storage kept answering 5xx or 429 to these samples of a standby, \
+                               while it accepted the promoted replica's";
 const REFUTED_MESSAGE: &str = "sources whose targets have the same names were taken for replicas \
                                until their counters disagreed: set --replica-labels to end such guesses";
 const SKIPPED_MESSAGE: &str =
-    "an endpoint did not take held samples, and an operator has skipped them";
+    "the storage did not accept these buffered samples, and an operator skipped them";
 
 impl LedgerDriver {
     /// Updates the reports. Call this once a second.
@@ -196,9 +198,24 @@ impl LedgerDriver {
             (Some(true), true) | (Some(false), false) => {}
             (_, true) if self.group.is_stray() => {}
             (_, true) => {
+                self.reports.silence = Some((at.unix_at(heard), at.now));
                 self.context.losses.begin_silence(self.group.name.labels(), at.unix_at(heard))
             }
-            (_, false) => self.context.losses.end_silence(&self.group.name.labels(), at.unix_now),
+            (_, false) => self.end_silence(at),
+        }
+    }
+
+    fn end_silence(&mut self, at: Moment) {
+        let (losses, group) = (&self.context.losses, self.group.name.labels());
+        losses.end_silence(&group, at.unix_now);
+        match self.reports.silence.take() {
+            // This node has stood still, and another has led meanwhile.
+            Some((from, noticed))
+                if self.ledger.role() == LedgerRole::Follows && at.now.since(noticed) < QUIET =>
+            {
+                losses.withdraw_silence(&group, from, at.unix_now)
+            }
+            silence => self.reports.ended_silence = silence.map(|it| [it.0, at.unix_now]),
         }
     }
 
@@ -280,22 +297,9 @@ impl LedgerDriver {
             }
             Named::Loss(loss) => {
                 let loss = Loss { examples: Vec::from_iter(example()), ..*loss };
-                if loss.cause == LossCause::Refused && self.reports.refused_log_limit.allows(now) {
-                    self.log_given_up(&loss);
-                }
                 self.context.losses.add(loss);
             }
         }
-    }
-
-    fn log_given_up(&self, Loss { samples, message, examples, .. }: &Loss) {
-        let (count, (tenant, group)) = (counted(*samples, "sample"), self.group.name.labels());
-        let example = shortened(examples.first().map_or("", String::as_str), EXAMPLE_BYTES_MAX);
-        self.context.log.warn(&format!(
-            "gave up {count} of group '{}' of tenant '{}', such as {example}: {message}",
-            group.escape_debug(),
-            tenant.escape_debug()
-        ));
     }
 
     /// Describes the state of a series for an operator.

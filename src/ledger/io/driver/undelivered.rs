@@ -5,11 +5,11 @@ use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::source_state::SourceState;
+use crate::incidents::loss_list::{Loss, LossCause};
 use crate::ledger::io::driver::LedgerDriver;
-use crate::upstream::loss_list::{Loss, LossCause};
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
 
-const MESSAGE: &str = "no replica has delivered a scrape of this time";
+const MESSAGE: &str = "no replica sent data for this time";
 
 impl LedgerDriver {
     /// Continues from the progress of the previous process or leader. After hours, the senders may
@@ -58,6 +58,12 @@ impl LedgerDriver {
                 let loss = Loss::new(LossCause::Undelivered, MESSAGE.into(), now).between(from, to);
                 self.context.losses.add_uncounted(Loss { group: Some(seat.name.labels()), ..loss });
             }
+        }
+        let own = self.reports.undelivered.get(&self.group.id);
+        let is_whole =
+            |span: &mut [UnixMillis; 2]| own.is_some_and(|it| it.has_all(span.map(|at| at.0)));
+        if let Some([from, _]) = self.reports.ended_silence.take_if(is_whole) {
+            self.context.losses.withdraw_silence(&self.group.name.labels(), from, now);
         }
     }
 

@@ -15,13 +15,13 @@ use crate::election::group_view::NodeRole;
 use crate::election::progress::GroupProgress;
 use crate::election::source::{MergeMode, SourceId};
 use crate::election::source_state::SourceState;
+use crate::incidents::assumptions::Ground;
 use crate::ledger::group_ledger::{LedgerSettings, Orphan, Room};
 use crate::ledger::io::body_reader::GeneratedStaleMarkers;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::jobs::{BodyJob, DoneJob};
 use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::runtime::metrics::{Counter, Counters};
-use crate::upstream::assumptions::Ground;
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 
 /// A debug build checks the invariants of a ledger that holds at most this much. The check visits

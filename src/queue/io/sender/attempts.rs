@@ -10,6 +10,7 @@
 use std::io;
 
 use crate::base::limits::QUEUE_DENIED_MAX;
+use crate::incidents::loss_list::{Loss, LossCause};
 use crate::queue::format::RecordMeta;
 use crate::queue::io::aside_files::AsideFiles;
 use crate::queue::io::notice::QueueNotice;
@@ -19,7 +20,6 @@ use crate::queue::settings::OnFull;
 use crate::runtime::clock::BusyOrIdleWait;
 use crate::runtime::metrics::Counter;
 use crate::upstream::endpoint::{Recipient, Waiting, WaitingPlace, waiting_by_source};
-use crate::upstream::loss_list::{Loss, LossCause};
 use crate::upstream::outcome::Outcome;
 use crate::upstream::redelivery::{FailedAttempt, Losses, Redelivery, UndeliverableReason};
 use crate::wire::remote_write::write_request::WriteRequest;
@@ -145,10 +145,6 @@ impl QueueSenderState {
             }
             Err(failed) => failed,
         };
-        // A failure without a response has already been logged by the exchange.
-        if failed.status.is_some() {
-            self.logger.borrow_mut().on_refused(&failed.message, self.now());
-        }
         // A `Retry-After` from the old address does not apply to the new one.
         failed.retry_after.take_if(|_| self.has_moved_from(endpoints.of(id)));
         self.note_failure(meta, redelivery, place, &failed);
@@ -164,10 +160,7 @@ impl QueueSenderState {
                 counters.add(Counter::QueueSent, 1);
                 counters.add(Counter::QueueSentBytes, request.body().len() as u64);
             }
-            Some(UndeliverableReason::ByEndpoint(message)) => {
-                counters.add(Counter::QueueRejected, 1);
-                self.logger.borrow_mut().on_rejected(&message, now);
-            }
+            Some(UndeliverableReason::ByEndpoint(_)) => counters.add(Counter::QueueRejected, 1),
             Some(UndeliverableReason::Unsendable(error)) => {
                 counters.add(Counter::QueueUnsendable, 1);
                 self.logger.borrow_mut().on_unsendable(&format!("the endpoint {error}"), now);
@@ -206,7 +199,6 @@ impl QueueSenderState {
         place: WaitingPlace,
         message: String,
     ) -> FailedAttempt {
-        self.logger.borrow_mut().on_refused(&message, self.now());
         let outcome = Outcome::Failed { retry_after: None };
         let failed =
             FailedAttempt { outcome, code: None, status: None, message, retry_after: None };
@@ -233,10 +225,6 @@ impl QueueSenderState {
                 message,
             )
         })?;
-        if let Some(message) = &denial {
-            let source = self.setup.sources.source_name(meta.source);
-            self.logger.borrow_mut().on_set_aside(&source, message, self.now());
-        }
         self.setup.counters.add(Counter::QueueSetAside, 1);
         self.aside.borrow_mut().on_stored(record, denial, self.now());
         self.publish_aside();

@@ -6,6 +6,7 @@
 use crate::base::source_key::SourceKey;
 use crate::base::text::counted;
 use crate::base::time::Millis;
+use crate::incidents::loss_list::Loss;
 use crate::queue::format::RecordMeta;
 use crate::queue::io::handle::{SkipRequest, SkipScope};
 use crate::queue::io::sender::QueueSenderState;
@@ -13,7 +14,6 @@ use crate::queue::set_aside::SourceBacklog;
 use crate::runtime::log::local_time;
 use crate::runtime::metrics::Counter;
 use crate::upstream::endpoint::WaitingPlace;
-use crate::upstream::loss_list::Loss;
 use crate::wire::remote_write::encoding;
 use crate::wire::remote_write::labels::describe;
 use crate::wire::remote_write::transcode::Message;
@@ -47,7 +47,9 @@ impl QueueSenderState {
             (None, [_, _, ..], Some(_)) => {
                 Err(format!("several sources have that name, so give the key: {}", choices(&meant)))
             }
-            (None, ..) if denied.is_empty() => Err("no such request holds up the queue".to_owned()),
+            (None, ..) if denied.is_empty() => {
+                Err("no such request is blocking the queue".to_owned())
+            }
             (None, ..) => {
                 Err(format!("name one of the sources that are set aside: {}", choices(&denied)))
             }

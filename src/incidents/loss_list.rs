@@ -1,7 +1,5 @@
 //! The list of losses. Each entry is a period in which a group's samples were refused or missed, or
 //! no source pushed.
-//!
-//! The list is in this module because both the ledger and the queue senders add to it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,9 +10,9 @@ use crate::base::fairness;
 use crate::base::limits::{LOSS_ONGOING_FOR, LOSSES_MAX};
 use crate::base::text::shortened;
 use crate::base::time::UnixMillis;
+use crate::incidents::assumptions::{Assumption, Assumptions};
+pub use crate::incidents::finding::GroupLabels;
 use crate::runtime::copy_on_write::CopyOnWrite;
-pub use crate::upstream::assumptions::GroupLabels;
-use crate::upstream::assumptions::{Assumption, Assumptions};
 use crate::wire::http::answer::WriteStatus;
 use crate::wire::remote_write::encoding::Decoder;
 use crate::wire::remote_write::labels::{describe, each_series};
@@ -29,6 +27,8 @@ pub const EXAMPLE_BYTES_MAX: usize = 240;
 
 /// The message of the entry that retires a group. Other nodes and later processes compare it.
 const RETIRED_MESSAGE: &str = "an operator has retired the group";
+/// The message of a silence whose scrapes have all come later. It is kept for other nodes, and not shown.
+const WITHDRAWN_MESSAGE: &str = "the replicas have delivered this time after all";
 
 /// Why samples did not reach the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -258,6 +258,10 @@ impl Loss {
         }
     }
 
+    pub fn is_withdrawn(&self) -> bool {
+        self.cause == LossCause::Silence && self.message == WITHDRAWN_MESSAGE
+    }
+
     fn add_examples(&mut self, examples: &[String]) {
         for example in examples.iter().map(|it| shortened(it, EXAMPLE_BYTES_MAX).into_owned()) {
             if self.examples.len() < EXAMPLES_MAX && !self.examples.contains(&example) {
@@ -347,7 +351,11 @@ impl LossList {
     /// Records that no source of the group has pushed since `since`. The entry stays open until
     /// `end_silence`.
     pub fn begin_silence(&self, group: GroupLabels, since: UnixMillis) {
-        let loss = Loss::new(LossCause::Silence, "no source of the group pushed".into(), since);
+        let loss = Loss::new(
+            LossCause::Silence,
+            "no replica sent anything; Prometheus may still deliver this time".into(),
+            since,
+        );
         self.add(Loss { group: Some(group), noted: None, ..loss });
     }
 
@@ -362,6 +370,21 @@ impl LossList {
                 (silence.to, silence.noted) = (now, Some(now));
                 list.changes += 1;
             }
+        });
+    }
+
+    /// Withdraws this node's ended silence of a group that began at `from`.
+    pub fn withdraw_silence(&self, group: &GroupLabels, from: UnixMillis, now: UnixMillis) {
+        let is_its = |it: &Loss| {
+            (it.cause, it.from, it.group.as_ref()) == (LossCause::Silence, from, Some(group))
+                && it.noted.is_some()
+                && it.acknowledged.is_none()
+        };
+        self.entries.update(|list| {
+            for silence in list.all.iter_mut().filter(|it| is_its(it)).map(Arc::make_mut) {
+                (silence.message, silence.acknowledged) = (WITHDRAWN_MESSAGE.into(), Some(now));
+            }
+            list.changes += 1;
         });
     }
 

@@ -6,10 +6,8 @@
 use crate::base::fairness;
 use crate::base::limits::{GROUPS_MAX, STANDBY_REMEMBERED};
 use crate::base::time::UnixMillis;
+use crate::incidents::finding::GroupLabels;
 use crate::runtime::copy_on_write::CopyOnWrite;
-
-/// Tenant and name of a group.
-pub type GroupLabels = (String, String);
 
 /// Samples of one group that were taken for stored.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,0 +1,182 @@
+//! Keeps this node's incidents up to date, logs their starts and ends, and renders them.
+//!
+//! Each request for the status looks anew. A thread does so too, so that the log needs no reader.
+
+use std::io;
+use std::sync::{Arc, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
+
+use crate::admin::document;
+use crate::admin::state::{AdminState, without_default_group};
+use crate::base::limits::FAULTS_SHOWN_MAX;
+use crate::base::text::plain;
+use crate::base::time::UnixMillis;
+use crate::election::source::GroupName;
+use crate::incidents::finding::line;
+use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::tracker::{Incident, QUIET};
+use crate::runtime::log::{Level, local_time};
+
+/// The log gives times in seconds.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The status lists so many incidents that have ended: those of a bad night.
+const ENDED_SHOWN_MAX: usize = 50;
+
+pub struct IncidentThread {
+    /// Dropping it stops the thread.
+    stop: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl IncidentThread {
+    pub fn start(state: Arc<AdminState>) -> io::Result<IncidentThread> {
+        let (stop, stopped) = bounded(0);
+        let thread = thread::Builder::new().name("incidents".into()).spawn(move || {
+            while stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+                state.open_incidents();
+            }
+            state.open_incidents();
+        })?;
+        Ok(IncidentThread { stop, thread })
+    }
+
+    /// Takes a last look, and stops the thread.
+    pub fn stop(self) {
+        drop(self.stop);
+        // The thread does not panic.
+        let _ = self.thread.join();
+    }
+}
+
+impl AdminState {
+    /// Looks at the node, logs what is new, and returns the open incidents, the most severe first.
+    pub fn open_incidents(&self) -> Vec<document::Incident> {
+        // Locked before the look, so that an older look can't follow a newer one. A panic ends the
+        // process, so nobody finds the lock poisoned.
+        let mut tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut findings = self.findings();
+        if self.has_only_default_group() {
+            findings.iter_mut().for_each(|it| it.text = without_default_group(&it.text));
+        }
+        let now = self.clock.unix_now();
+        for news in tracker.observe(findings, now) {
+            let level = match news.severity {
+                Severity::Well | Severity::Note => Level::Info,
+                Severity::Wrong => Level::Warn,
+                Severity::Missing => Level::Error,
+            };
+            self.log.write(level, &news.line);
+        }
+        tracker.open().iter().map(|it| json(it, now)).collect()
+    }
+
+    /// Returns the incidents that have ended, the latest first.
+    pub fn ended_incidents(&self) -> Vec<document::Incident> {
+        let tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
+        tracker.ended().take(ENDED_SHOWN_MAX).map(|it| json(it, self.clock.unix_now())).collect()
+    }
+
+    /// Lets the incidents of acknowledged losses end at once.
+    pub fn dismiss_losses(&self) {
+        let mut tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
+        tracker.dismiss(|it| it.kind == Kind::SamplesLost);
+    }
+
+    pub fn has_only_default_group(&self) -> bool {
+        self.groups.all().keys().all(|name| *name == GroupName::default())
+    }
+}
+
+fn json(incident: &Incident, now: UnixMillis) -> document::Incident {
+    let Incident { finding, start, end, last, times, .. } = incident;
+    let ((tenant, group), shown) =
+        (finding.key.group.clone().unzip(), |it: &str| plain(it).into_owned());
+    let is_pausing = end.is_none() && now >= last.after(QUIET);
+    let pause =
+        is_pausing.then(|| format!(" (this keeps recurring, last at {})", local_time(*last)));
+    document::Incident {
+        kind: finding.key.kind.name().into(),
+        severity: finding.severity.name().into(),
+        tenant,
+        group,
+        name: finding.key.name.clone(),
+        title: shown(&if end.is_some() { finding.past_title() } else { finding.title() }),
+        label: shown(&finding.label()),
+        text: shown(&finding.text) + &pause.unwrap_or_default(),
+        remedy: shown(&finding.remedy),
+        command: finding.command.as_deref().map(shown),
+        start: start.0,
+        end: end.map(|it| it.0),
+        times: *times,
+        node: None,
+    }
+}
+
+impl document::Incident {
+    /// A severity of a later release counts as a fault.
+    pub fn severity(&self) -> Severity {
+        Severity::named(&self.severity).unwrap_or(Severity::Wrong)
+    }
+
+    pub fn is_fault(&self) -> bool {
+        self.severity() > Severity::Note
+    }
+
+    /// Returns where and what is the case, and what to do, in one line.
+    pub fn line(&self) -> String {
+        let node = self.node.as_ref().map(|it| format!("on node {it}: ")).unwrap_or_default();
+        node + &line(&self.text, &self.remedy, self.command.as_deref())
+    }
+}
+
+/// Shortens a list for display: the first few of each kind and severity, and a count of the rest.
+pub fn shown(all: &[document::Incident]) -> Vec<document::Incident> {
+    let mut shown = Vec::new();
+    for alike in
+        all.chunk_by(|one, next| (&one.kind, &one.severity) == (&next.kind, &next.severity))
+    {
+        let (first, others) = alike.split_at(alike.len().min(FAULTS_SHOWN_MAX));
+        shown.extend_from_slice(first);
+        shown.extend(others.first().map(|it| {
+            let text = format!("and {} more of this kind", others.len());
+            let (kind, severity, start) = (it.kind.clone(), it.severity.clone(), it.start);
+            document::Incident {
+                kind,
+                severity,
+                start,
+                title: text.clone(),
+                text,
+                ..Default::default()
+            }
+        }));
+    }
+    shown
+}
+
+/// Returns the faults among the incidents as lines, with only the first few of each kind.
+pub fn fault_lines(all: &[document::Incident]) -> Vec<String> {
+    shown(all).iter().filter(|it| it.is_fault()).map(document::Incident::line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_of_a_thousand_groups_is_reported_in_a_few_lines() {
+        let fault =
+            |kind: &str, text| document::Incident { kind: kind.into(), text, ..Default::default() };
+        let clocks = (0..1000).map(|group| fault("clock_off", format!("clock {group}")));
+        let lines = fault_lines(&Vec::from_iter(
+            [fault("no_leader", "x".into())].into_iter().chain(clocks),
+        ));
+        assert_eq!((lines.len(), &*lines[0], &*lines[1]), (FAULTS_SHOWN_MAX + 2, "x", "clock 0"));
+        assert_eq!(
+            lines.last(),
+            Some(&format!("and {} more of this kind", 1000 - FAULTS_SHOWN_MAX))
+        );
+    }
+}

@@ -1,0 +1,142 @@
+//! The `highlander repair` command that the status offers for a loss.
+
+use chrono::{DateTime, Local, SecondsFormat};
+
+use crate::admin::command::shell_word;
+use crate::admin::state::{AdminState, RepairSettings, lossy_text};
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::source::GroupName;
+use crate::incidents::loss_list::Loss;
+
+/// A loss may have the times of its requests, which come after their scrapes.
+const MARGIN: Millis = Millis(120_000);
+
+/// What this node knows about a loss's group.
+#[derive(Debug, Default)]
+struct Senders {
+    path: Option<String>,
+    /// The group is named after its values of `--group-labels`.
+    is_labelled: bool,
+    replicas: usize,
+}
+
+/// Returns the command, and a sentence about what the operator must add.
+pub fn of(state: &AdminState, loss: &Loss) -> (String, String) {
+    let name = loss.group.as_ref().map(GroupName::of_labels).unwrap_or_default();
+    let group = state.groups.all().get(&name).cloned();
+    let sources = group.as_ref().map(|it| it.sources().all.clone()).unwrap_or_default();
+    let destination = sources.iter().find_map(|it| it.destinations.recent(state.clock.now()).pop());
+    let first_seat = group.and_then(|it| it.parent_group.clone()).unwrap_or(name);
+    let senders = Senders {
+        path: destination.map(|it| lossy_text(it.path()).into_owned()),
+        is_labelled: state
+            .groups
+            .group_values
+            .lock_blocking()
+            .is_own(&first_seat.tenant, &first_seat.group),
+        replicas: sources.len(),
+    };
+    offer(&state.repair_settings.load(), loss, &first_seat.labels(), &senders)
+}
+
+fn offer(
+    settings: &RepairSettings,
+    loss: &Loss,
+    (tenant, group): &(String, String),
+    senders: &Senders,
+) -> (String, String) {
+    let mut needs =
+        "Replace each URL: --storage is the storage's address for queries, and there is \
+                     one --replica for each Prometheus server of the group."
+            .to_owned();
+    let mut flags =
+        vec![("from", time(loss.from.before(MARGIN))), ("to", time(loss.to.after(MARGIN)))];
+    if let Some(file) = &settings.file {
+        flags.push(("config", file.clone()));
+    }
+    if let (Some(_), [first, _, ..]) = (&settings.file, &settings.endpoints[..]) {
+        flags.push(("endpoint", loss.endpoint.as_ref().unwrap_or(first).clone()));
+        needs.extend(loss.endpoint.is_none().then_some(" Run it again for each other --endpoint."));
+    }
+    if !settings.replica_labels.is_empty() {
+        flags.push(("replica-labels", settings.replica_labels.join(",")));
+    }
+    match tenant_flags(tenant) {
+        Some(of_tenant) => flags.extend(of_tenant),
+        None => needs += &format!(" The storage's URLs must name the tenant {tenant}."),
+    }
+    let values = Vec::from_iter(group.split('/'));
+    if senders.is_labelled && !group.is_empty() && values.len() == settings.group_labels.len() {
+        let matchers =
+            settings.group_labels.iter().zip(values).map(|(name, it)| format!("{name}={it:?}"));
+        flags.push(("storage-match", Vec::from_iter(matchers).join(",")));
+    }
+    flags.push(("storage", "URL".into()));
+    if settings.file.is_none() {
+        let remote = settings.remote.as_ref().and_then(|(url, is_prefix)| match is_prefix {
+            true => Some(format!("{}{}", url.trim_end_matches('/'), senders.path.as_ref()?)),
+            false => Some(url.clone()),
+        });
+        needs
+            .extend(remote.is_none().then_some(" --remote is the storage's URL for remote write."));
+        flags.push(("remote", remote.unwrap_or_else(|| "URL".into())));
+    }
+    flags.extend(vec![("replica", "URL".into()); senders.replicas.max(2)]);
+    let words = flags.iter().map(|(flag, value)| format!(" --{flag} {}", shell_word(value)));
+    (format!("highlander repair{}", String::from_iter(words)), needs)
+}
+
+/// Returns `None` for a tenant that is not named by headers alone.
+fn tenant_flags(tenant: &str) -> Option<Vec<(&'static str, String)>> {
+    let flag = |part: &str| match part.split_once('=') {
+        _ if part.starts_with('/') => None,
+        Some(("extra_label", _)) => None,
+        Some((header, value)) => Some(("header", format!("{header}: {value}"))),
+        None => Some(("tenant", part.into())),
+    };
+    tenant.split('&').filter(|it| !it.is_empty()).map(flag).collect()
+}
+
+fn time(at: UnixMillis) -> String {
+    let at = DateTime::from_timestamp_millis(at.0).unwrap_or_default();
+    at.with_timezone(&Local).to_rfc3339_opts(SecondsFormat::Secs, true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::incidents::loss_list::LossCause;
+
+    /// Returns the command behind its times.
+    fn flags(settings: &RepairSettings, tenant: &str, senders: &Senders) -> (String, String) {
+        let loss = Loss::new(LossCause::Late, String::new(), UnixMillis(1_800_000_000_000));
+        let (command, needs) = offer(settings, &loss, &(tenant.into(), "eu/it's".into()), senders);
+        assert!(command.starts_with("highlander repair --from 2027-01-1"), "{command}");
+        (command.splitn(7, ' ').last().unwrap_or_default().into(), needs)
+    }
+
+    #[test]
+    fn the_command_has_all_that_the_flags_tell() {
+        let settings = RepairSettings {
+            remote: Some(("http://mimir:8080/".into(), true)),
+            replica_labels: vec!["__replica__".into()],
+            group_labels: vec!["region".into(), "cluster".into()],
+            ..RepairSettings::default()
+        };
+        let senders = Senders { path: Some("/api/v1/push".into()), is_labelled: true, replicas: 1 };
+        let expected = r#"--replica-labels __replica__ --tenant a --storage-match 'region="eu",cluster="it'\''s"' --storage URL --remote http://mimir:8080/api/v1/push --replica URL --replica URL"#;
+        assert_eq!(flags(&settings, "a", &senders).0, expected);
+        let (command, needs) = flags(&settings, "/insert/4", &Senders::default());
+        assert!(command.contains("__ --storage URL --remote URL"), "{command}");
+        assert!(needs.contains("tenant /insert/4") && needs.contains("--remote is"), "{needs}");
+    }
+
+    #[test]
+    fn the_command_names_the_file_and_one_of_its_endpoints() {
+        let (file, endpoints) = (Some("/etc/my hl.yml".into()), vec!["a".into(), "b".into()]);
+        let settings = RepairSettings { file, endpoints, ..RepairSettings::default() };
+        let (command, needs) = flags(&settings, "thanos-tenant=t", &Senders::default());
+        let begin = "--config '/etc/my hl.yml' --endpoint a --header 'thanos-tenant: t' --storage URL --replica";
+        assert!(command.starts_with(begin) && needs.contains("each other --endpoint"), "{command}");
+    }
+}

@@ -1,0 +1,140 @@
+//! What one look at the node has found wrong with one thing.
+
+use crate::base::time::{Millis, UnixMillis};
+use crate::incidents::kind::{Kind, Severity};
+
+pub const DEFAULT_GROUP: &str = "the default group";
+
+/// Tenant and name of a group.
+pub type GroupLabels = (String, String);
+
+/// Identifies an incident from one look to the next.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Key {
+    pub kind: Kind,
+    pub group: Option<GroupLabels>,
+    /// The replica, storage or node. Empty if the incident is about none.
+    pub name: String,
+    /// Tells apart several incidents of one kind and thing.
+    pub aspect: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timing {
+    /// It is the case now, and only a note until it has lasted this long.
+    State { grace: Millis },
+    /// It seems to be the case, and is not mentioned until it has lasted this long.
+    Suspicion { after: Millis },
+    /// It last happened at this time.
+    Event { at: UnixMillis },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub key: Key,
+    pub severity: Severity,
+    /// With `predicate`, the headline.
+    pub subject: String,
+    pub predicate: &'static str,
+    /// What is the case, in full.
+    pub text: String,
+    pub remedy: String,
+    /// A command line that `remedy` leads up to.
+    pub command: Option<String>,
+    pub timing: Timing,
+    /// When it began, if that is known better than by the first look.
+    pub since: Option<UnixMillis>,
+}
+
+impl Kind {
+    /// Returns a present fault in this kind's usual words.
+    pub fn found(self, text: impl Into<String>) -> Finding {
+        let wording = self.wording();
+        Finding {
+            key: Key { kind: self, group: None, name: String::new(), aspect: String::new() },
+            severity: Severity::Wrong,
+            subject: wording.subject.into(),
+            predicate: wording.predicate,
+            text: text.into(),
+            remedy: wording.remedy.into(),
+            command: None,
+            timing: Timing::State { grace: Millis(0) },
+            since: None,
+        }
+    }
+}
+
+impl Finding {
+    /// Names the thing, as in `of("replica", "b")`.
+    pub fn of(mut self, noun: &str, name: &str) -> Finding {
+        (self.subject, self.key.name) = (format!("{noun} '{}'", name.escape_debug()), name.into());
+        self
+    }
+
+    pub fn in_group(mut self, group: Option<GroupLabels>) -> Finding {
+        self.key.group = group;
+        self
+    }
+
+    pub fn aspect(mut self, aspect: impl ToString) -> Finding {
+        self.key.aspect = aspect.to_string();
+        self
+    }
+
+    pub fn remedy(self, remedy: impl Into<String>) -> Finding {
+        Finding { remedy: remedy.into(), ..self }
+    }
+
+    pub fn happened(self, at: UnixMillis) -> Finding {
+        Finding { timing: Timing::Event { at }, ..self }
+    }
+
+    pub fn fault_after(self, grace: Millis) -> Finding {
+        Finding { timing: Timing::State { grace }, ..self }
+    }
+
+    /// Returns the headline without the group, for that group's row.
+    pub fn label(&self) -> String {
+        format!("{} {}", self.subject, self.predicate)
+    }
+
+    pub fn title(&self) -> String {
+        format!("{}{} {}", self.subject, self.place(), self.predicate)
+    }
+
+    pub fn past_title(&self) -> String {
+        let (verb, rest) = self.predicate.split_once(' ').unwrap_or_default();
+        let verb = if verb == "are" { "were" } else { "was" };
+        format!("{}{} {verb} {rest}", self.subject, self.place())
+    }
+
+    /// Returns what is the case and what to do, in one line.
+    pub fn line(&self) -> String {
+        line(&self.text, &self.remedy, self.command.as_deref())
+    }
+
+    fn place(&self) -> String {
+        let named = self.key.group.as_ref().filter(|it| **it != GroupLabels::default());
+        named.map(|it| format!(" in {}", describe_group(&it.0, &it.1))).unwrap_or_default()
+    }
+}
+
+/// Joins the parts of an incident. A node of an earlier release has its remedy in `text`.
+pub fn line(text: &str, remedy: &str, command: Option<&str>) -> String {
+    match (remedy, command) {
+        ("", _) => text.into(),
+        (_, None) => format!("{}. {remedy}", text.trim_end_matches('.')),
+        (_, Some(command)) => format!("{}. {remedy} {command}", text.trim_end_matches('.')),
+    }
+}
+
+/// Names a group within a sentence.
+pub fn describe_group(tenant: &str, group: &str) -> String {
+    let (quoted_tenant, quoted_group) = (tenant.escape_debug(), group.escape_debug());
+    match (tenant, group) {
+        ("", "") => DEFAULT_GROUP.into(),
+        (_, "") => format!("tenant '{quoted_tenant}'"),
+        ("", _) => format!("group '{quoted_group}'"),
+        _ => format!("group '{quoted_group}' of tenant '{quoted_tenant}'"),
+    }
+}

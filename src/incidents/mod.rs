@@ -1,0 +1,12 @@
+//! The one account of what is wrong, lost or assumed. Page, `status`, log and metrics show these
+//! records.
+//!
+//! The admin listener looks at the node and makes [findings](finding). The [tracker] turns them into
+//! incidents with a start and an end, and the [verdict] is made from the open ones.
+
+pub mod assumptions;
+pub mod finding;
+pub mod kind;
+pub mod loss_list;
+pub mod tracker;
+pub mod verdict;

@@ -1,0 +1,268 @@
+//! Turns repeated findings into incidents, and is the only place that decides when one has ended.
+//!
+//! A state ends with the first look that does not find it. An event, such as a rejected request,
+//! ends when it has not happened for [`QUIET`]. If it then comes back, the same incident opens
+//! again, and stays open over pauses of that length.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::base::time::{Millis, UnixMillis};
+use crate::incidents::finding::{Finding, Key, Timing};
+use crate::incidents::kind::Severity;
+
+/// More than twice the longest pause between Prometheus' retries.
+pub const QUIET: Millis = Millis(12_000);
+/// The longest pause of something that recurs: two of the longest usual scrape intervals.
+const PAUSE_MAX: Millis = Millis(120_000);
+/// Two times of an event that differ by less are the same: they are computed from an age.
+const JITTER: Millis = Millis(500);
+/// A state that returns once is two restarts. From this occurrence on it is flapping.
+const STATE_RECURS_FROM: u32 = 3;
+/// Limit on ended incidents. If one cause hits each group of a full node, all can still recur.
+const ENDED_MAX: usize = 2_000;
+/// A changed headline is logged at most so often.
+const RELOG_AFTER: Millis = Millis(60_000);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Incident {
+    /// The latest finding, with the severity that applies now.
+    pub finding: Finding,
+    pub start: UnixMillis,
+    pub end: Option<UnixMillis>,
+    /// When it last was the case.
+    pub last: UnixMillis,
+    /// The number of times that it has begun.
+    pub times: u32,
+    /// Its latest pause, and when that ended.
+    pause: Option<(Millis, UnixMillis)>,
+    /// When and how it last stood in the log. `None` for a suspicion.
+    told: Option<(UnixMillis, Severity, &'static str)>,
+}
+
+/// A line for the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct News {
+    pub severity: Severity,
+    pub line: String,
+}
+
+#[derive(Debug, Default)]
+pub struct Tracker {
+    open: BTreeMap<Key, Incident>,
+    /// The latest first.
+    ended: VecDeque<Incident>,
+}
+
+impl Tracker {
+    /// Takes all findings of one look, and returns what has begun, changed or ended.
+    pub fn observe(&mut self, findings: Vec<Finding>, now: UnixMillis) -> Vec<News> {
+        let (mut before, mut news) = (std::mem::take(&mut self.open), Vec::new());
+        for finding in findings {
+            let at = match finding.timing {
+                Timing::Event { at } => at.min(now),
+                Timing::State { .. } | Timing::Suspicion { .. } => now,
+            };
+            if self.open.contains_key(&finding.key) || between(at, now) >= QUIET {
+                continue;
+            }
+            let known = before.remove(&finding.key).or_else(|| self.reopen(&finding.key, at));
+            let mut incident = known.unwrap_or_else(|| Incident::new(finding.clone(), at));
+            incident.on_found(finding, at, now);
+            news.extend(incident.news(now));
+            self.open.insert(incident.finding.key.clone(), incident);
+        }
+        for (key, mut incident) in before.into_iter().filter(|it| it.1.told.is_some()) {
+            // The clock may have been set back.
+            incident.last = incident.last.min(now);
+            if between(incident.last, now) < incident.patience(now) {
+                self.open.insert(key, incident);
+                continue;
+            }
+            incident.end = Some(incident.last);
+            news.push(News { severity: Severity::Well, line: incident.last_line() });
+            self.ended.push_front(incident);
+        }
+        self.ended.truncate(ENDED_MAX);
+        news
+    }
+
+    /// Returns the open incidents, the most severe first.
+    pub fn open(&self) -> Vec<Incident> {
+        let mut all = Vec::from_iter(self.open.values().filter(|it| it.told.is_some()).cloned());
+        all.sort_by_key(|it| std::cmp::Reverse(it.finding.severity));
+        all
+    }
+
+    /// Returns the ended incidents, the latest first.
+    pub fn ended(&self) -> impl Iterator<Item = &Incident> {
+        self.ended.iter()
+    }
+
+    /// Ends the incidents that an operator has dealt with at the next look, even if they recur.
+    pub fn dismiss(&mut self, is_meant: impl Fn(&Key) -> bool) {
+        for incident in self.open.values_mut().filter(|it| is_meant(&it.finding.key)) {
+            (incident.pause, incident.finding.timing) = (None, Timing::State { grace: Millis(0) });
+        }
+    }
+
+    fn reopen(&mut self, key: &Key, at: UnixMillis) -> Option<Incident> {
+        let mut recent =
+            self.ended.iter().take_while(|it| between(it.last, at) <= PAUSE_MAX.times(3));
+        let place =
+            recent.position(|it| it.finding.key == *key && between(it.last, at) <= PAUSE_MAX)?;
+        let ended = self.ended.remove(place)?;
+        let pause = Some((between(ended.last, at), at));
+        Some(Incident { end: None, times: ended.times + 1, told: None, pause, ..ended })
+    }
+}
+
+impl Incident {
+    fn new(finding: Finding, at: UnixMillis) -> Incident {
+        let start = finding.since.map_or(at, |since| since.min(at));
+        Incident { finding, start, end: None, last: at, times: 1, pause: None, told: None }
+    }
+
+    fn on_found(&mut self, mut finding: Finding, at: UnixMillis, now: UnixMillis) {
+        let pause = between(self.last, at);
+        if pause >= QUIET && self.told.is_some() && self.is_recurring(now) {
+            (self.pause, self.times) = (Some((pause, at)), self.times + 1);
+        }
+        if pause >= JITTER {
+            self.last = at;
+        }
+        if matches!(finding.timing, Timing::State { grace } if self.lasted(now) < grace) {
+            finding.severity = Severity::Note;
+        }
+        self.finding = finding;
+    }
+
+    /// Returns the length of its present occurrence.
+    fn lasted(&self, now: UnixMillis) -> Millis {
+        between(self.pause.map_or(self.start, |it| it.1), now)
+    }
+
+    /// Returns whether it is kept open because it has come back before.
+    pub fn is_recurring(&self, now: UnixMillis) -> bool {
+        let is_event = matches!(self.finding.timing, Timing::Event { .. });
+        // A pause says nothing about an incident that has gone on steadily since.
+        self.pause.is_some_and(|(pause, at)| between(at, now) < pause.times(3))
+            && (is_event || self.times >= STATE_RECURS_FROM)
+    }
+
+    /// Returns for how long it stays open after it last was the case.
+    fn patience(&self, now: UnixMillis) -> Millis {
+        let pause = self.pause.filter(|_| self.is_recurring(now)).map_or(0, |it| it.0.0);
+        let least = if matches!(self.finding.timing, Timing::Event { .. }) { QUIET.0 } else { 0 };
+        Millis(least.max(pause * 3 / 2))
+    }
+
+    fn news(&mut self, now: UnixMillis) -> Option<News> {
+        let Finding { severity, predicate, timing, .. } = self.finding;
+        let word = match self.told {
+            None if matches!(timing, Timing::Suspicion { after } if self.lasted(now) < after) => {
+                None
+            }
+            None if self.times > 1 => Some("incident again"),
+            None => Some("incident"),
+            Some((_, before, _)) if severity > before => Some("incident worsens"),
+            Some((at, _, before)) if before != predicate && between(at, now) >= RELOG_AFTER => {
+                Some("incident changes")
+            }
+            Some(_) => None,
+        }?;
+        let worst = self.told.map_or(severity, |it| it.1.max(severity));
+        self.told = Some((now, worst, predicate));
+        Some(News { severity, line: format!("{word}: {}", self.finding.line()) })
+    }
+
+    fn last_line(&self) -> String {
+        let lasted = Millis(between(self.start, self.last).0 / 1000 * 1000);
+        let extent = match (self.times, lasted) {
+            (1, Millis(0)) => "for a moment".into(),
+            (1, _) => format!("for {lasted}"),
+            (times, _) => format!("{times} times in {lasted}"),
+        };
+        format!("resolved: {} {extent}", self.finding.past_title())
+    }
+}
+
+fn between(earlier: UnixMillis, later: UnixMillis) -> Millis {
+    Millis(later.0.saturating_sub(earlier.0).max(0).unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+    use crate::incidents::kind::Kind;
+
+    fn at(second: i64) -> UnixMillis {
+        UnixMillis(1000 * second)
+    }
+
+    /// Looks once a second, and returns the log with the second of each line.
+    fn play(seconds: Range<i64>, find: impl Fn(i64) -> Option<Finding>) -> Vec<String> {
+        let (mut tracker, mut log) = (Tracker::default(), Vec::new());
+        for second in seconds {
+            let news = tracker.observe(Vec::from_iter(find(second)), at(second));
+            log.extend(news.iter().map(|it| format!("{second} {}", it.line)));
+        }
+        log
+    }
+
+    fn down() -> Finding {
+        Kind::LostStandby.found("b is down").of("replica", "b").remedy("Start it.")
+    }
+
+    fn rejected(times: &[i64], now: i64) -> Option<Finding> {
+        let last = times.iter().rfind(|it| **it <= now)?;
+        Some(Kind::SamplesLost.found("rejected").remedy("").happened(at(*last)))
+    }
+
+    #[test]
+    fn a_state_has_one_line_for_its_start_and_one_for_its_end() {
+        let log = play(0..200, |now| (10..=50).contains(&now).then(down));
+        assert_eq!(
+            log,
+            ["10 incident: b is down. Start it.", "51 resolved: replica 'b' was down for 40s"]
+        );
+    }
+
+    #[test]
+    fn an_event_ends_within_15_seconds() {
+        let log = play(0..200, |now| rejected(&[10, 15, 20], now));
+        assert_eq!(log, ["10 incident: rejected", "32 resolved: samples were being lost for 10s"]);
+    }
+
+    #[test]
+    fn an_event_of_each_minute_becomes_one_open_incident() {
+        let log = play(0..900, |now| rejected(&[0, 60, 120, 180, 240, 300], now));
+        let last = "390 resolved: samples were being lost 6 times in 5m0s";
+        assert_eq!(log[2..], ["60 incident again: rejected", last]);
+    }
+
+    #[test]
+    fn an_early_pause_does_not_delay_the_end_of_a_steady_incident() {
+        let times = Vec::from_iter([0].into_iter().chain((60..=400).step_by(5)));
+        let log = play(0..900, |now| rejected(&times, now));
+        assert!(log[3].starts_with("412 resolved"), "{log:?}");
+    }
+
+    #[test]
+    fn a_second_restart_ends_at_once_and_a_crash_loop_stays_open() {
+        let log = play(0..900, |now| (now < 400 && now % 50 < 10).then(down));
+        let seconds = Vec::from_iter(log.iter().filter_map(|it| it.split(' ').next()));
+        assert_eq!(seconds, ["0", "10", "50", "60", "100", "421"]);
+    }
+
+    #[test]
+    fn a_state_is_a_note_during_its_grace_and_a_suspicion_is_not_mentioned() {
+        let log = play(0..60, |_| Some(down().fault_after(Millis(30_000))));
+        assert!(log.len() == 2 && log[1].starts_with("30 incident worsens"), "{log:?}");
+        let timing = Timing::Suspicion { after: Millis(30_000) };
+        let suspected =
+            |until| play(0..60, move |now| (now < until).then(|| Finding { timing, ..down() }));
+        assert_eq!((suspected(30).len(), suspected(31).len()), (0, 2));
+    }
+}

@@ -1,0 +1,76 @@
+//! Makes the headline from the open incidents. Nothing else decides it.
+
+use std::cmp::Reverse;
+
+use crate::incidents::kind::{Kind, Severity};
+
+/// What the verdict needs of an open incident, which may be another node's.
+#[derive(Clone, Copy, Debug)]
+pub struct Open<'o> {
+    /// `None` for a kind of a later release.
+    pub kind: Option<Kind>,
+    pub severity: Severity,
+    pub title: &'o str,
+}
+
+/// Chooses the words for a node without a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Past {
+    NoSender,
+    /// The headline about losses stands right below.
+    Loss,
+    Clean,
+}
+
+pub fn verdict(open: &[Open<'_>], past: Past) -> (Severity, String) {
+    // Other notes, such as a replica's restart, leave the data flowing.
+    let stops_data = |kind: Kind| kind.makes_unready() || kind == Kind::NothingPromoted;
+    let counted =
+        open.iter().filter(|it| it.severity > Severity::Note || it.kind.is_some_and(stops_data));
+    let Some(worst) = counted.min_by_key(|it| (Reverse(it.severity), it.kind.is_none(), it.kind))
+    else {
+        let text = match past {
+            Past::NoSender => "waiting for the first sender",
+            Past::Loss => "all is well again",
+            Past::Clean => "all is well",
+        };
+        return (Severity::Well, text.into());
+    };
+    let text = match open.iter().filter(|it| it.severity > Severity::Note).count() {
+        0 | 1 => worst.title.into(),
+        2 => format!("{} (and 1 more problem)", worst.title),
+        all => format!("{} (and {} more problems)", worst.title, all - 1),
+    };
+    (worst.severity, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(kind: Kind, severity: Severity) -> Open<'static> {
+        Open { kind: Some(kind), severity, title: kind.name() }
+    }
+
+    #[test]
+    fn the_worst_incident_makes_the_headline_and_a_cause_stands_before_its_effects() {
+        let wrong =
+            [Kind::LostStandby, Kind::Refusals, Kind::Endpoint].map(|it| open(it, Severity::Wrong));
+        let expected = (Severity::Wrong, "endpoint (and 2 more problems)".into());
+        assert_eq!(verdict(&wrong, Past::Clean), expected);
+        let both = [wrong[2], open(Kind::NothingPromoted, Severity::Missing)];
+        assert_eq!(verdict(&both, Past::Clean).1, "nothing_promoted (and 1 more problem)");
+    }
+
+    #[test]
+    fn a_note_makes_the_headline_only_if_no_data_flows() {
+        let of = |kind| verdict(&[open(kind, Severity::Note)], Past::Clean);
+        assert_eq!(of(Kind::NodeGone), (Severity::Well, "all is well".into()));
+        assert_eq!(of(Kind::NothingPromoted), (Severity::Note, "nothing_promoted".into()));
+    }
+
+    #[test]
+    fn all_is_not_called_well_before_a_sender_has_come() {
+        assert_eq!(verdict(&[], Past::NoSender).1, "waiting for the first sender");
+    }
+}
