@@ -327,7 +327,10 @@ fn every_fault_of_tls_is_named() {
         ..https()
     };
     let cases: [(Cli, &[&str]); 8] = [
-        (Cli { remote_cert_file: file("certificate"), ..https() }, &["--remote-cert-file has no"]),
+        (
+            Cli { remote_cert_file: file("certificate"), ..https() },
+            &["--remote-cert-file needs a private key"],
+        ),
         (Cli { remote_key_file: file("key"), ..https() }, &["--remote-key-file has no"]),
         (Cli { remote_ca_file: file("nowhere"), ..https() }, &["--remote-ca-file '/"]),
         (Cli { remote_ca_file: file("nothing"), ..https() }, &["--remote-ca-file '/"]),

@@ -145,7 +145,9 @@ impl<'t> ActionArguments<'t> {
                 other => {
                     let other = lossy_text(other).escape_debug().to_string();
                     let of_skip = if is_skip { "endpoint, all, " } else { "" };
-                    let why = format!("'{other}' is none of {of_skip}tenant, group and source");
+                    let why = format!(
+                        "'{other}' is none of the parameters {of_skip}tenant, group and source"
+                    );
                     return refuse(PageStatus::BadRequest, why);
                 }
             };
@@ -336,7 +338,9 @@ fn pin(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Action
     let message = match led.is_promoted(&source) {
         true => format!("source '{called}' is now pinned"),
         false => {
-            format!("source '{called}' is being promoted and pinned")
+            format!(
+                "source '{called}' is being promoted and pinned: it stays promoted until it fails or you unpin it"
+            )
         }
     };
     Ok((PageStatus::Accepted, message))
@@ -503,7 +507,7 @@ fn retire(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Act
     }
     state.ledgers.context.losses.retire(name.labels(), state.clock.unix_now());
     state.log.info(&format!("{who} has retired {called}"));
-    Ok((PageStatus::Ok, format!("{called} is retired, unless a source pushes again")))
+    Ok((PageStatus::Ok, format!("{called} is retired. It will return if a replica pushes again")))
 }
 
 /// Skips in the named group or queue. If neither is named, a queue is meant if there is one.
@@ -514,7 +518,7 @@ fn skip(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Actio
     match (names_group, names_queue) {
         (true, true) => refuse(
             PageStatus::BadRequest,
-            "endpoint, source and all are for a queue: in a group, all refused samples are skipped",
+            "--endpoint, --source and --all apply only to a queue. With --group, all of that group's refused samples are dropped",
         ),
         (true, false) => skip_held(arguments, state, who),
         (false, false) if state.upstreams.load().queues.is_empty() => {
@@ -532,12 +536,17 @@ fn skip_held(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> 
     let held = |samples| counted(samples, "held sample");
     let mut message = match skip_in_ledger(&group, state)? {
         Skipped { samples: 0, in_flight: 0 } => {
-            let why = format!("no held sample of {called} has got a 5xx or a 429");
+            let why = format!(
+                "no held sample of {called} has been refused by the storage, so there is nothing to skip"
+            );
             return refuse(PageStatus::Conflict, why);
         }
         Skipped { samples, in_flight: 0 } => format!("gave up {} of {called}", held(samples)),
         Skipped { samples: 0, in_flight } => {
-            format!("unless the current attempt succeeds, gives up {} of {called}", held(in_flight))
+            format!(
+                "{} of {called} will be dropped, unless the current attempt succeeds",
+                held(in_flight)
+            )
         }
         Skipped { samples, in_flight } => format!(
             "gave up {} of {called}, and gives up {in_flight} more unless the current attempt \
@@ -600,7 +609,10 @@ fn promoted_source(led: &ActionGroup) -> Result<Arc<SourceState>, ActionError> {
     let sources = led.group.sources();
     match sources.all.iter().find(|it| it.id == led.promoted.source) {
         Some(source) => Ok(source.clone()),
-        None => refuse(PageStatus::Conflict, "the promoted source has been forgotten"),
+        None => refuse(
+            PageStatus::Conflict,
+            "the promoted replica has been silent for too long to be known",
+        ),
     }
 }
 

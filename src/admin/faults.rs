@@ -15,7 +15,7 @@ use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
 use crate::election::source::GroupName;
-use crate::incidents::finding::Finding;
+use crate::incidents::finding::{Finding, Timing};
 use crate::incidents::kind::{Kind, Severity};
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::history::HandoverRecord;
@@ -26,6 +26,8 @@ use crate::wire::http::rewrite::EndpointPath;
 
 /// A change of leader takes less, also after a node's death.
 const LEADER_MISSED_AFTER: Millis = Millis(15_000);
+/// After a pause of the whole process, a healthy core ticks again within this time.
+const THAWED_WITHIN: Millis = Millis(1_500);
 
 impl AdminState {
     /// Lists the faults of the process itself. Empty if it is healthy.
@@ -155,7 +157,8 @@ impl AdminState {
             own.extend(last.get(&group.name).and_then(|it| group_faults::no_replicas(group, it)));
             own.extend(completeness::faults(group, &ledger));
             own.extend(group_faults::replica_mismatches(group));
-            let kept = self.groups.replica_values.lock_blocking().kept_label_note(&group.name, now);
+            let kept =
+                self.groups.replica_values.lock_blocking().kept_label_note(&group.name, now);
             own.extend(kept.map(|text| Kind::OddReplica.found(text).aspect("kept").remedy("")));
             own.extend(discards::fault(group, now));
             own.extend(group_faults::other_credentials(group, is_passed_on, now));
@@ -191,7 +194,9 @@ fn stuck_cores(cores: &[Arc<CoreHandle>], now: Millis) -> Vec<Finding> {
         let age = core_tick_age(core, now);
         let text =
             || format!("the worker thread of core {} has not responded for {age}", core.index);
-        (age >= CORE_STUCK).then(|| Kind::CoreStuck.found(text()).aspect(core.index))
+        let timing = Timing::Suspicion { after: THAWED_WITHIN };
+        let found = || Finding { timing, ..Kind::CoreStuck.found(text()).aspect(core.index) };
+        (age >= CORE_STUCK).then(found)
     });
     stuck.collect()
 }

@@ -30,7 +30,7 @@ pub fn promoted_refusal(
     let mut command = None;
     let (why, remedy) = match hindrance {
         Hindrance::Gap => (
-            format!("it was away, and waits for {standby} to fill that gap first"),
+            format!("it has a gap in its data, and waits for {standby} to fill that gap first"),
             format!(
                 "No action is needed: this ends when the gap is filled, or after {gap_wait} without an \
                  outage. To end it sooner, lower --gap-wait and reload."
@@ -52,7 +52,8 @@ pub fn promoted_refusal(
         ),
         Hindrance::Memory => (
             "the group has used its share of --hold-memory".into(),
-            "This ends when its earlier samples are sent, or when you raise --hold-memory.".into(),
+            "The 503s end when the buffered samples are sent, or when you raise --hold-memory."
+                .into(),
         ),
     };
     let storage = match ledger.endpoint_health {
@@ -63,7 +64,7 @@ pub fn promoted_refusal(
     let (subject, since) =
         (format!("the promoted {}", describe_source(seat, *source)?), at.unix_at(since));
     let text = format!(
-        "{subject} in {} has been getting 503 since {}, and keeps its data: {why}. {storage}",
+        "{subject} in {} has been getting 503 since {} from Highlander, so Prometheus keeps its data: {why}. {storage}",
         describe_group(&seat.name),
         local_time(since)
     );
@@ -81,7 +82,7 @@ pub fn refused_samples(seat: &GroupState, ledger: &LedgerStatus) -> Vec<Finding>
             }
             false => (
                 "standby",
-                "They are given up after --hold-window, or sooner if they hold up the promoted replica",
+                "They will be dropped after --hold-window, or sooner if they delay the promoted replica",
             ),
         };
         let example = refused.example.as_ref().map(|it| format!(", such as {it}"));

@@ -15,6 +15,7 @@ use crate::election::source_state::SourceState;
 use crate::election::tenant_hints::Difference;
 use crate::incidents::finding::{Finding, Timing};
 use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::tracker::QUIET;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::handovers::HandoverUnderWay;
 use crate::ledger::io::history::HandoverRecord;
@@ -70,7 +71,7 @@ pub fn slow_handover(
         ),
         EndpointHealth::RefusesSome => (
             "the storage refuses some of the buffered samples",
-            "Read the storage's error message. Only the series of those samples wait.",
+            "Read the storage's error message. Only the series with refused samples are delayed.",
         ),
         EndpointHealth::Well => (
             "the buffered samples are still being sent",
@@ -108,6 +109,10 @@ pub fn replicas_down(group: &GroupState, at: Moment) -> Vec<Finding> {
     let mut all = Vec::new();
     for (name, last_seen) in lost.iter().flat_map(|it| it.names.iter().map(|name| (name, it.since)))
     {
+        // The list is renewed only at the next tick.
+        if heard(name).is_some_and(|it| it > last_seen && at.now.since(it) < QUIET) {
+            continue;
+        }
         let mut found = down(name, at.unix_at(heard(name).unwrap_or(last_seen)));
         if let Some(promoted) = promoted.as_ref().filter(|it| *it != name) {
             found.text +=
@@ -213,8 +218,7 @@ pub fn other_credentials(
     }
     (!names.is_empty()).then(|| {
         let text = format!(
-            "in {} the credentials of standby {} differ from those of the promoted {}, and only the \
-             promoted one is stored",
+            "in {} the credentials of standby {} differ from those of the promoted {}, and only the promoted replica's samples are stored",
             describe_group(&group.name),
             describe_sources(names),
             describe_sources(vec![source_name(&promoted.name)]),
@@ -260,7 +264,7 @@ pub fn other_destination(
     }
     (!parts.is_empty()).then(|| {
         Kind::OtherDestination.found(format!(
-            "in {} the URLs of {} differ in {}, but a series that both send is stored only once",
+            "in {} the URLs of {} differ in {}, but they count as replicas, so a series that both send reaches only one of those URLs",
             describe_group(&group.name),
             describe_sources(names),
             Vec::from_iter(parts).join(" and ")
@@ -344,7 +348,11 @@ mod tests {
 
     /// A group whose source `a` is promoted and was heard after a second.
     fn promoted() -> (Arc<GroupState>, Arc<SourceState>) {
-        let (group, source) = attach(&GroupRegistry::new(1, 10), "a");
+        promoted_in(&GroupRegistry::new(1, 10))
+    }
+
+    fn promoted_in(groups: &GroupRegistry) -> (Arc<GroupState>, Arc<SourceState>) {
+        let (group, source) = attach(groups, "a");
         source.on_heard(0, Millis(1000));
         source.on_remote_write();
         group.on_event(Event::Heard(source.heard()), Millis(0)).expect("it is the first");
@@ -388,7 +396,8 @@ mod tests {
 
     #[test]
     fn a_lost_standby_is_a_note_at_once_and_a_fault_when_that_is_no_restart() {
-        let (group, _) = promoted();
+        let groups = GroupRegistry::new(1, 10);
+        let (group, _) = promoted_in(&groups);
         assert_eq!(replicas_down(&group, at(900_000)), [], "it never had one");
         group.set_lost_standby(Some(LostStandby { names: vec!["b".into()], since: Millis(1000) }));
         let [early, late] = [30_999, 31_000].map(|now| replicas_down(&group, at(now)).remove(0));
@@ -396,6 +405,9 @@ mod tests {
         assert!(
             late.key.name == "b" && late.text.ends_with("Only 'a' is left, so there is no standby")
         );
+        let back = attach(&groups, "b").1;
+        back.on_heard(0, Millis(31_500));
+        assert_eq!(replicas_down(&group, at(32_000)), [], "it has just returned");
         let names = vec!["a".into(), "b".into()];
         let sources = Arc::new(LostStandby { names, since: Millis(1000) });
         let lost = LostGroup { name: group.name.clone(), sources };

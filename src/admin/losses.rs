@@ -37,10 +37,10 @@ pub fn finding(loss: &Loss) -> Option<Finding> {
         LossCause::Undelivered => {
             let [from, to] = [loss.from, loss.to].map(local_time);
             let found = found(format!("no replica{group} sent data for {from} to {to}"));
-            let remedy = "If a replica has that time in its own database, run the repair command in the list of losses.";
+            let remedy = "If a replica has that time in its own database, run the repair command that the status shows for this loss.";
             return Some(Finding {
                 severity: Severity::Note,
-                predicate: "are found to be missing",
+                predicate: "are added to the list of losses",
                 ..found.remedy(remedy)
             });
         }
@@ -49,7 +49,9 @@ pub fn finding(loss: &Loss) -> Option<Finding> {
         LossCause::Throttled => {
             ("dropped at a limit of the storage", "Raise that limit, or send less.")
         }
-        LossCause::TurnedAway => ("turned away", "Fix what that answer names at the sender."),
+        LossCause::TurnedAway => {
+            ("turned away", "Correct that sender's remote_write settings, or Highlander's.")
+        }
         LossCause::Invalid => ("dropped as invalid", "Fix or drop these series in Prometheus."),
         LossCause::Late => {
             ("too late to be stored", "Find out why the standby lags, or raise --hold-window.")
@@ -57,7 +59,9 @@ pub fn finding(loss: &Loss) -> Option<Finding> {
         LossCause::Refused => {
             ("given up", "Drop these series at the standby, or let the storage accept them.")
         }
-        LossCause::Dropped => ("dropped", "Fix the cause, unless you meant it."),
+        LossCause::Dropped => {
+            ("dropped", "Unless an operator dropped them on purpose, fix what this message names.")
+        }
     };
     let count = match (loss.samples, loss.requests) {
         (0, 0) => "an unknown number of samples".to_owned(),
@@ -68,7 +72,7 @@ pub fn finding(loss: &Loss) -> Option<Finding> {
         }
     };
     let repair = if is_repairable(loss) {
-        " Then run the repair command in the list of losses."
+        " Then run the repair command that the status shows for this loss."
     } else {
         ""
     };

@@ -43,7 +43,7 @@ fn no_hold_dir(why: &str) -> String {
     format!(
         "buffered samples are only in memory, because there is no hold directory ({why}). A restart loses \
          those that no other node has: the standbys' last seconds, and in a storage outage up to \
-         --hold-window of all scrapes. Set --hold-dir to a writable directory, or to none to accept this"
+         --hold-window of all scrapes. Set --hold-dir to a writable directory. To accept the risk and hide this note, set --hold-dir none"
     )
 }
 
@@ -58,22 +58,22 @@ fn assumption(Assumption { group, ground, span, count, .. }: &Assumption) -> Str
             "sample",
             "they came before their sender's own group was known, and the storage has newer ones",
         ),
-        Ground::NoRoom => {
-            ("request", "a standby's part found no room, and the promoted source's part was stored")
-        }
+        Ground::NoRoom => (
+            "request",
+            "the buffer was full, so only the promoted replica's samples of a shared request were stored",
+        ),
         Ground::Unreadable => (
             "request",
-            "a standby's requests can't be decoded, and the promoted replica has kept pushing",
+            "they are a standby's and can't be decoded, and the promoted replica has kept pushing",
         ),
         Ground::Untransferred => (
             "request",
-            "another node did not pass them to the leader in time, though their senders may have",
+            "another node did not pass them to the leader in time, but Prometheus may have sent them there too",
         ),
     };
     let [from, to] = span.map(local_time);
     format!(
-        "in {} the span from {from} to {to} is assumed to be stored, and Highlander has dropped \
-         {} of it: {why} (highlander verify checks the storage)",
+        "in {} the span from {from} to {to} is assumed to be stored, so Highlander has dropped {} of it as duplicates: {why}. To be sure, run highlander verify",
         describe_group(&GroupName::of_labels(group)),
         counted(*count, unit)
     )

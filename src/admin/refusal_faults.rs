@@ -83,12 +83,12 @@ fn remedy(refusal: Refusal, health: EndpointHealth) -> Option<&'static str> {
         Refusal::QueueFailed => Some("Check the queue's disk."),
         Refusal::QueueBusy => Some("Give the queue a faster disk."),
         Refusal::NoBodyMemory => Some("Lower max_samples_per_send in Prometheus."),
-        Refusal::TooManyGroups => {
-            Some("Raise --max-groups, or keep each highlander_group the same across restarts.")
-        }
-        Refusal::TooManySources => {
-            Some("Raise --max-sources, or keep each highlander_source the same across restarts.")
-        }
+        Refusal::TooManyGroups => Some(
+            "Raise --max-groups, or keep the highlander_group in each remote_write URL the same across restarts.",
+        ),
+        Refusal::TooManySources => Some(
+            "Raise --max-sources, or keep the highlander_source in each remote_write URL the same across restarts.",
+        ),
         Refusal::TooManyConnections => Some("Raise --max-connections."),
         Refusal::HoldFull => Some("Raise --hold-memory, or shorten --hold-window."),
         Refusal::HoldDirFailed => Some("Check its disk, or raise --hold-dir-size."),

@@ -83,6 +83,7 @@ fn offer(
     }
     flags.extend(vec![("replica", "URL".into()); senders.replicas.max(2)]);
     let words = flags.iter().map(|(flag, value)| format!(" --{flag} {}", shell_word(value)));
+    needs += " Run it a few minutes after the loss, and then acknowledge the loss.";
     (format!("highlander repair{}", String::from_iter(words)), needs)
 }
 

@@ -161,7 +161,7 @@ impl Summary<'_> {
         let text = match (scrapes, targets) {
             (0, _) => "No standby has had to fill in a scrape.".to_owned(),
             (_, 0) => format!(
-                "A standby has filled in {}, of targets that have ended.",
+                "A standby has filled in {}, of targets that no longer exist.",
                 counted(scrapes, "scrape")
             ),
             _ => format!(

@@ -220,7 +220,7 @@ impl Faults {
         match whole.or_else(|| Some(decimal()?.0)) {
             Some(part) if whole.is_none() && !has_sign && part > 0.0 && part <= 1.0 => {
                 let percent = (part * 10_000.0).round() / 100.0;
-                let what = format!("'{text}' can be {percent}% or {part}%: write its sign");
+                let what = format!("'{text}' can be {percent}% or {part}%: add a % sign");
                 self.add(flag, what);
             }
             Some(percent) if percent <= 100.0 => return percent.ceil() as usize,
@@ -290,8 +290,8 @@ mod tests {
             assert_eq!(read(text), Ok(percent), "{text}");
         }
         let error = |text: &str, what: &str| Err(format!("--part '{text}' {what}"));
-        assert_eq!(read("0.8"), error("0.8", "can be 80% or 0.8%: write its sign"));
-        assert_eq!(read("1,0"), error("1,0", "can be 100% or 1%: write its sign"));
+        assert_eq!(read("0.8"), error("0.8", "can be 80% or 0.8%: add a % sign"));
+        assert_eq!(read("1,0"), error("1,0", "can be 100% or 1%: add a % sign"));
         for text in ["101", "100.5%", "-1", "", "%", "80 percent"] {
             assert_eq!(read(text), error(text, "is not a share from 0% to 100%"), "{text}");
         }

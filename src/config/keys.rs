@@ -100,7 +100,8 @@ pub const SOURCES: &str = "sources";
 /// Error message for a `config` key inside the configuration file.
 const FLAG_ONLY: &str = "is a flag only: a file can't name another one";
 /// Error message for a top-level key that was copied from `prometheus.yml`.
-const PROMETHEUS_KEY_REASON: &str = "is Prometheus's own: copy remote_write only";
+const PROMETHEUS_KEY_REASON: &str =
+    "is a section of prometheus.yml: remove it, and keep only remote_write";
 
 /// Top-level keys that are rejected with a specific message.
 const REFUSED: &[RefusedKey] = &[
@@ -203,7 +204,7 @@ pub fn values(text: &str) -> Vec<String> {
 fn texts(node: &YamlNode, flag: &str, faults: &mut Faults) -> Vec<String> {
     match &node.value {
         YamlValue::List(items) if items.is_empty() => {
-            faults.add(flag, "is an empty list");
+            faults.add(flag, "is an empty list: add an entry, or remove the key");
             Vec::new()
         }
         YamlValue::List(items) => {

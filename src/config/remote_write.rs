@@ -290,7 +290,7 @@ fn reject_duplicates(
     if endpoint.name == before.name && !endpoint.name.is_empty() {
         let what = match section.node("name") {
             Some(_) => "is the name of another endpoint too",
-            None => "has an entry with the same settings already",
+            None => "has the same settings as an earlier entry: remove one of them",
         };
         section.fault("name", format_args!("'{}' {what}", endpoint.name), faults);
     }

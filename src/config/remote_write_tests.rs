@@ -110,7 +110,7 @@ fn the_folder_of_a_queue_is_its_alone_and_so_is_a_name() {
         |url: &str| format!("- url: http://{url}/w\n  delivery: queued\n  queue:\n    dir: q\n");
     let (_, faults) = read(&format!("{}{}", queued("a"), queued("a")));
     let expected = [
-        "f:5: remote_write[1].name: 'a' has an entry with the same settings already",
+        "f:5: remote_write[1].name: 'a' has the same settings as an earlier entry: remove one of them",
         "f:8: remote_write[1].queue.dir: '/etc/highlander/q' is the folder of another queue too",
     ];
     assert_eq!(faults, expected);

@@ -194,7 +194,7 @@ pub fn missing_separator(key: &str) -> Option<&'static str> {
     let rest = &key[key.find(ends_key)?..];
     Some(match rest.strip_prefix(':') {
         Some(value) if value.starts_with(char::is_whitespace) => {
-            "is one text with its value: quote each alone"
+            "is quoted together with its value: quote the key and the value separately"
         }
         Some(_) => "has no space behind its ':'",
         None => "has no ':' behind it",
@@ -225,7 +225,7 @@ mod tests {
     fn of_a_key_that_holds_its_value_only_the_key_is_reported() {
         let cases = [
             ("{a: {password:geheim}}", "f:1: a.password: has no space behind its ':'"),
-            ("{a: {'password: geheim'}}", "f:1: a.password: is one text with its value: "),
+            ("{a: {'password: geheim'}}", "f:1: a.password: is quoted together with its value: "),
             ("{a: {password geheim: x}}", "f:1: a.password: has no ':' behind it"),
             ("{a: {password=geheim}}", "f:1: a.password: has no ':' behind it"),
             ("{a: {:geheim}}", "f:1: a.: has no space behind its ':'"),

@@ -126,7 +126,7 @@ pub fn source_rules(node: &YamlNode, faults: &mut Faults) -> SourceRules {
         return SourceRules::default();
     };
     if items.is_empty() {
-        faults.add("sources", "is an empty list");
+        faults.add("sources", "is an empty list: add an entry, or remove the key");
     }
     if items.len() > SOURCE_RULES_MAX {
         faults.add("sources", format_args!("has more than {SOURCE_RULES_MAX} rules"));
@@ -154,7 +154,11 @@ fn rule_match(rule: &Section<'_>, faults: &mut Faults) -> RuleMatch {
     let Some(section) = rule.section(MATCH, faults) else { return RuleMatch::default() };
     section.reject_unknown_keys(&["user", "cert", "source", "ip"], &[], faults);
     if section.pairs().is_empty() {
-        rule.fault(MATCH, "matches every sender: give user, cert, source or ip", faults);
+        rule.fault(
+            MATCH,
+            "is empty, and would match every sender: give user, cert, source or ip",
+            faults,
+        );
     }
     let ip = section.text("ip", faults);
     let ip = ip.and_then(|text| match text.parse::<Net>() {

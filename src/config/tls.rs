@@ -70,7 +70,7 @@ impl TlsSetting {
         let [authority, certificate, key] = self.pems();
         let lone = match (&certificate, &key) {
             (Some(file), None) => {
-                add("cert_file", "has no key beside it".to_owned());
+                add("cert_file", "needs a private key too".to_owned());
                 read_certificates(TlsFile::Certificate, file).err()
             }
             (None, Some(file)) => {

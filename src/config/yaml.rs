@@ -238,7 +238,10 @@ impl Builder {
         };
         self.copied_bytes += bytes_of(node);
         if self.copied_bytes > CONFIG_BYTES_MAX {
-            return Err(fault(line, "repeats too much by aliases ('*')"));
+            return Err(fault(
+                line,
+                "expands too much through YAML aliases ('*'): write the values out",
+            ));
         }
         let node = node.clone();
         self.put(node, 0)
@@ -390,11 +393,11 @@ mod tests {
             let alias = format!("*a{}, ", n - 1).repeat(10);
             text.push_str(&format!("a{n}: &a{n} [{alias}]\n"));
         }
-        assert!(fault_of(&text).contains("repeats too much"), "{}", fault_of(&text));
+        assert!(fault_of(&text).contains(" too much"), "{}", fault_of(&text));
         let mut text = "a0: &a0 [x]\n".to_owned();
         for n in 1..20_000 {
             text.push_str(&format!("a{n}: &a{n} [*a{}]\n", n - 1));
         }
-        assert!(fault_of(&text).contains("repeats too much"), "{}", fault_of(&text));
+        assert!(fault_of(&text).contains(" too much"), "{}", fault_of(&text));
     }
 }

@@ -55,7 +55,7 @@ pub fn ctl(options: &Ctl) -> ExitCode {
     if (options.act.as_str(), &options.series) == ("status", &None) {
         let is_named = target(&Ctl { all: false, ..options.clone() }).contains('?');
         if is_named {
-            print_error("status shows all groups and sources, whichever are named");
+            print_error("status takes no group, tenant or source");
         }
         return print_status(&node, false, options.all || is_named);
     }
@@ -73,11 +73,11 @@ pub fn ctl(options: &Ctl) -> ExitCode {
             None,
         ) => {}
         (_, Some(_)) => {
-            return misused("only explain takes a second word; name a source with --source");
+            return misused("only explain takes an argument; name a source with --source");
         }
         (other, None) => {
             return misused(&format!(
-                "'{other}' is none of promote, pin, unpin, drain, handover, reload, skip, acknowledge and retire, nor status or explain"
+                "'{other}' is no command. Use promote, pin, unpin, drain, handover, reload, skip, acknowledge, retire, status or explain"
             ));
         }
     }

@@ -116,7 +116,7 @@ impl ReplicaNote {
         let source = source.escape_debug();
         let text = format!(
             "some counters have different values on '{source}' than on its replica{}. That is normal \
-             where a server scrapes itself. Gaps in these series are not filled, or increase() would jump",
+             where a server scrapes itself. Gaps in these series are not filled, because increase() would then jump. No action is needed",
             example_clause(&example)
         );
         ReplicaNote { text, remedy: String::new(), is_fault: false }

@@ -70,7 +70,7 @@ kinds! {
     Unsettled: "unsettled", "this node" "is joining its cluster",
         "This takes seconds. If it lasts, check the network between the nodes.";
     SamplesLost: "samples_lost", "samples" "are being lost",
-        "Fix the cause, then run the repair command in the list of losses.";
+        "Fix the cause, then run the repair command that the status shows for this loss.";
     NoAddress: "no_address", "a storage" "is not found in DNS",
         "Check the host name in the storage's URL, and this machine's DNS.";
     Endpoint: "endpoint", "a storage" "is failing",
@@ -96,7 +96,8 @@ kinds! {
     NodeGone: "node_gone", "a node" "is down",
         "Start the node again. If you removed it on purpose, this clears in 24 h.";
     LostStandby: "lost_standby", "a replica" "is down",
-        "Start the replica again. If you removed it on purpose, this clears in 24 h.";
+        "Check that it is running and can reach Highlander. If you removed it on purpose, this \
+         clears in 24 h.";
     NoCopies: "no_copies", "copying to another node" "is failing",
         "Check that the nodes can reach each other's data port.";
     ConfigRefused: "config_refused", "the new configuration" "is invalid",
@@ -106,7 +107,7 @@ kinds! {
     FlappingSeat: "restless_seat", "the promoted replica" "is changing again and again",
         "Find out why the replicas restart or pause, or raise --health-expiry.";
     NoCommonSeries: "no_common_series", "the senders" "are not replicas of each other",
-        "If their external labels differ, name those in --replica-labels. If they scrape different \
+        "If their external labels differ, list the differing labels in --replica-labels. If they scrape different \
          targets, give each its own highlander_group.";
     OddReplica: "odd_replica", "the replicas" "are not sending the same series",
         "Compare the replicas' configurations and remote_write URLs.";

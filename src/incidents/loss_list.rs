@@ -28,7 +28,7 @@ pub const EXAMPLE_BYTES_MAX: usize = 240;
 /// The message of the entry that retires a group. Other nodes and later processes compare it.
 const RETIRED_MESSAGE: &str = "an operator has retired the group";
 /// The message of a silence whose scrapes have all come later. It is kept for other nodes, and not shown.
-const WITHDRAWN_MESSAGE: &str = "the replicas have delivered this time after all";
+const WITHDRAWN_MESSAGE: &str = "this time was delivered after all, or is listed as undelivered";
 
 /// Why samples did not reach the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

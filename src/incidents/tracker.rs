@@ -170,20 +170,30 @@ impl Incident {
             }
             Some(_) => None,
         }?;
+        let worsens = self.told.is_some_and(|it| severity > it.1);
         let worst = self.told.map_or(severity, |it| it.1.max(severity));
         self.told = Some((now, worst, predicate));
-        Some(News { severity, line: format!("{word}: {}", self.finding.line()) })
+        let mut finding = self.finding.clone();
+        if worsens {
+            // Often nothing else has changed.
+            finding.text += &format!(" (for {})", in_seconds(between(self.start, now)));
+        }
+        Some(News { severity, line: format!("{word}: {}", finding.line()) })
     }
 
     fn last_line(&self) -> String {
-        let lasted = Millis(between(self.start, self.last).0 / 1000 * 1000);
+        let lasted = in_seconds(between(self.start, self.last));
         let extent = match (self.times, lasted) {
-            (1, Millis(0)) => "for a moment".into(),
-            (1, _) => format!("for {lasted}"),
-            (times, _) => format!("{times} times in {lasted}"),
+            (1, Millis(0)) => String::new(),
+            (1, _) => format!(" for {lasted}"),
+            (times, _) => format!(" {times} times in {lasted}"),
         };
-        format!("resolved: {} {extent}", self.finding.past_title())
+        format!("resolved: {}{extent}", self.finding.past_title())
     }
+}
+
+fn in_seconds(span: Millis) -> Millis {
+    Millis(span.0 / 1000 * 1000)
 }
 
 fn between(earlier: UnixMillis, later: UnixMillis) -> Millis {

@@ -31,7 +31,7 @@ pub fn verdict(open: &[Open<'_>], past: Past) -> (Severity, String) {
     else {
         let text = match past {
             Past::NoSender => "waiting for the first sender",
-            Past::Loss => "all is well again",
+            Past::Loss => "data is flowing again",
             Past::Clean => "all is well",
         };
         return (Severity::Well, text.into());

@@ -43,7 +43,7 @@ impl DiscardWatch {
             && let Some(successor) = sources.all.iter().find(|it| it.id == current.0)
         {
             let message = format!(
-                "requests of standby '{}' were discarded until the promoted source was found lost",
+                "requests of standby '{}' were discarded while the promoted replica was already down",
                 successor.name_without_port.escape_debug()
             );
             let requests = successor.discarded().0 - self.matched.get(&successor.id).unwrap_or(&0);

@@ -278,7 +278,9 @@ async fn send_copies(core: Rc<Core>, to: SocketAddr) {
                 report_error(
                     &core,
                     &core.handle.copies_error,
-                    format!("the node at {to} gets no copies of requests: {why}"),
+                    format!(
+                        "the node at {to} gets no copies of requests, so buffered samples would be lost with this node: {why}"
+                    ),
                 );
             }
         }

@@ -157,7 +157,7 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     let written = core.with_reader(place, move |reader| reader.write(&held, None, &content)).await;
     // This should not fail: the body was decoded on arrival, and we wrote the head ourselves.
     let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
-        let message = "a buffered request can't be encoded: has a reload lowered --max-decoded?";
+        let message = "a buffered request can't be sent, probably because a reload has lowered --max-decoded below its size";
         let loss = Loss::new(LossCause::Dropped, message.into(), core.clock.unix_now());
         core.ledgers.context.losses.add(Loss {
             group: Some(group.name.labels()),

@@ -108,7 +108,7 @@ impl Worker {
             Ok(driver) => Ok(Worker { handle, driver, thread }),
             Err(_) => match thread.join() {
                 Ok(Err(error)) => Err(error),
-                Ok(Ok(())) | Err(_) => Err(io::Error::other("a core ended before it began")),
+                Ok(Ok(())) | Err(_) => Err(io::Error::other("a worker thread has failed to start")),
             },
         }
     }

@@ -219,8 +219,7 @@ fn delivery_restart_reason(was: &EndpointSetting, is: &EndpointSetting) -> Optio
         (Delivery::Direct, Delivery::Direct | Delivery::Queued(_)) => None,
         // Not allowed: requests sent directly would overtake those still in the queue.
         (Delivery::Queued(_), Delivery::Direct) => fault(
-            "delivery can't change from queued to direct while it runs: remove it, let its queue \
-             drain, and add it under another name; or restart",
+            "delivery can't change from queued to direct while it runs. Restart Highlander. Or remove this endpoint, let its queue drain, and add it under another name",
         ),
         (Delivery::Queued(queue), Delivery::Queued(other)) => {
             if was.out_of_order != is.out_of_order {

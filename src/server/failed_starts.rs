@@ -199,7 +199,7 @@ fn set_aside(dir: &Path, files: &[(String, UnixMillis)], log: &Log) -> io::Resul
     DirBuilder::new().recursive(true).mode(0o700).create(&aside)?;
     let earlier = journal_files(&aside)?;
     if !earlier.is_empty() {
-        log.warn(&format!("{}: deleting the files that were set aside earlier", aside.display()));
+        log.warn(&format!("{}: deleting the files that an earlier crash loop has left there, to make room for the new ones", aside.display()));
     }
     earlier.iter().try_for_each(|(name, _)| fs::remove_file(aside.join(name)))?;
     files.iter().try_for_each(|(name, _)| fs::rename(dir.join(name), aside.join(name)))

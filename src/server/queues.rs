@@ -171,8 +171,7 @@ impl ActiveQueue {
         let (name, dir) = (&self.endpoint.name, self.setting.dir.display());
         (records > 0).then(|| {
             format!(
-                "{dir} has {} of endpoint '{name}' left, which was removed: the \
-                 queue is sent when an endpoint is given it again",
+                "{dir} has {} of endpoint '{name}' left, which was removed. To send them, add that endpoint again with this queue.dir",
                 counted(records, "request")
             )
         })
@@ -244,18 +243,17 @@ impl RetiringQueue {
         let fault = |what: &str| Some(format!("endpoint '{name}': {what}"));
         match &endpoint.delivery {
             Delivery::Direct if is_own => fault(
-                "its queue is not closed yet, and what is new would overtake what is in it: \
-                 reload again when it is",
+                "its old queue is still being sent, and new requests would overtake it: reload again when that queue is empty",
             ),
             Delivery::Queued(_) if is_own && self.queue.is_none() => {
                 fault("its queue is just being closed: reload again in a moment")
             }
             Delivery::Queued(_) if is_own && endpoint.out_of_order != self.out_of_order => {
-                fault("out_of_order can't change before its queue is closed")
+                fault("out_of_order can't change until its old queue is empty")
             }
             Delivery::Queued(queue) if is_own => {
                 let key = super::changes::first_differing_queue_key(&self.setting, queue)?;
-                fault(&format!("queue.{key} can't change before its queue is closed"))
+                fault(&format!("queue.{key} can't change until its old queue is empty"))
             }
             Delivery::Queued(queue) if queue.dir == *dir => fault(&format!(
                 "the queue in {} is that of endpoint '{own}' and is not closed yet: reload again \

@@ -101,7 +101,7 @@ impl Reloader {
                 Ok(said)
             }
             Err(faults) => {
-                log.error(&format!("the configuration read again for {who} is refused:"));
+                log.error(&format!("the reload asked for by {who} has failed, so the previous configuration still applies:"));
                 for fault in &faults {
                     log.error(fault);
                 }
@@ -128,7 +128,10 @@ impl Reloader {
         self.end();
         let Some(mut state) = self.lock_until(deadline) else {
             // A reload hangs on a file. The requests are safe on disk.
-            return self.admin_state.log.error("queues are not closed: a reload is stuck");
+            return self
+                .admin_state
+                .log
+                .error("the disk queues can't be closed cleanly, because a reload is stuck");
         };
         let queues = std::mem::take(&mut state.queues);
         let retiring = state.retiring.iter_mut().filter_map(|it| it.queue.take());
@@ -252,7 +255,7 @@ impl Reloader {
         {
             let path = own.path.display();
             admin_state.log.warn(&format!(
-                "--hold-dir {path}: {error}; name it at the next start, or it is not found"
+                "--hold-dir {path}: {error}; give this path as --hold-dir at the next start, or its buffered samples will not be found"
             ));
         }
         (state.config, state.registry) = (config, registry);
@@ -263,7 +266,7 @@ impl Reloader {
             false => changes.join(", "),
         };
         for core in late {
-            said += &format!("; core {core} has not taken it over yet");
+            said += &format!("; worker thread {core} has not applied it yet");
         }
         said
     }

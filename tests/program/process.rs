@@ -165,7 +165,7 @@ fn sighup_has_the_configuration_read_again_and_ends_nothing() {
     assert!(push(&mut stream, "").starts_with("HTTP/1.1 204"));
     std::fs::write(&file, "max_body: 4B\ncores: many\ndriver: none\n").expect("the file is ours");
     program.signal(Signal::HUP);
-    program.line_with("the configuration read again for SIGHUP is refused:");
+    program.line_with("the reload asked for by SIGHUP has failed");
     for (line, key) in [(2, "cores"), (3, "driver")] {
         assert!(program.line().contains(&format!("{path}:{line}: {key}: ")));
     }

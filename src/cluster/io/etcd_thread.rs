@@ -202,7 +202,10 @@ impl EtcdWorker {
             page = answer.page(&self.names, Some(&cursor))?;
             held.keys.append(&mut page.held.keys);
             if held.keys.len() > LEASE_ENTRIES_MAX {
-                return Err(EtcdError::Failed("more keys than a cluster has groups".into()));
+                return Err(EtcdError::Failed(
+                    "etcd has more keys under this cluster's prefix than a cluster can have groups"
+                        .into(),
+                ));
             }
         }
         self.lease.on_held_keys(self.clock.now(), held);

@@ -176,7 +176,7 @@ impl GossipThread {
                 != std::mem::replace(&mut too_many, member.exceeds_cluster_size())
                 && too_many
             {
-                log.warn("the cluster has more nodes than --cluster-size, so the newest ones have no vote");
+                log.warn("the cluster has more nodes than --cluster-size, so the newest ones do not count for a majority. Raise --cluster-size");
             }
             exchange_reports(&mut member, &handle);
             let changes = member.take_changes();

@@ -85,7 +85,7 @@ impl MirrorWatch {
                         });
                         let group = String::from_utf8_lossy(&name.group);
                         ledgers.context.log.warn(&format!(
-                            "source '{}' does not reach the node that leads group '{}': its requests are relayed",
+                            "source '{}' does not push to the node that leads group '{}', so this node relays its requests. Check its remote_write URLs",
                             source.name_without_port.escape_debug(),
                             group.escape_debug()
                         ));

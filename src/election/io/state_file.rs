@@ -71,7 +71,10 @@ impl StateFile {
             Err(error) => return Err(error),
         };
         let written = parse(&text).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::InvalidData, "is not a file of promoted sources")
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "is not a state file of Highlander: choose another path, or delete it",
+            )
         })?;
         let modified = fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
         let since = modified.and_then(|at| at.duration_since(UNIX_EPOCH).ok());

@@ -38,7 +38,7 @@ impl SourceConn {
         }
         let standby = self.resolver.likely_standby(&head)?;
         Some(format!(
-            "standby '{}' can't fill in, but the promoted source delivers",
+            "nothing is lost while the promoted replica is up, but standby '{}' can't fill in",
             standby.escape_debug()
         ))
     }

@@ -95,7 +95,7 @@ impl QueueLogger {
             QueueNotice::DiskRecovered => self.log.info(&say("the disk works again".to_owned())),
             QueueNotice::Damaged(places) => {
                 self.log.error(&say(format!(
-                    "{places} places on disk were damaged, and the requests there are lost"
+                    "{places} parts of its files are corrupt, and the requests in them are lost. Check the disk"
                 )));
             }
             QueueNotice::TailCut(bytes) => {

@@ -127,19 +127,26 @@ impl Refusal {
             Refusal::BodyTooLarge => (413, "the body is larger than --max-body"),
             Refusal::BodyMalformed => (400, "the body is neither a snappy block nor a zstd frame"),
             Refusal::Unauthorized => (401, "the user name or password is missing or wrong"),
-            Refusal::NotLent => (403, "the endpoint's client certificate goes with writes only"),
+            Refusal::NotLent => (
+                403,
+                "only writes are passed on, because the storage gets Highlander's client certificate (see lend_credentials_to)",
+            ),
             Refusal::NotRelabelled => {
                 (400, "the body can't be relabelled: it is malformed or above --max-decoded")
             }
             Refusal::Overgrown => (503, "write_relabel_configs make a series far too large"),
-            Refusal::PasswordChecksBusy => (503, "too many passwords are being checked"),
+            Refusal::PasswordChecksBusy => {
+                (503, "too many logins are waiting for their password check")
+            }
             Refusal::NameTooLong => (400, "group, source or tenant has too long a name"),
             Refusal::RemoteWriteOnly => (415, "only remote write in snappy or zstd can be queued"),
             Refusal::WritePathOnly => (
                 404,
                 "queries can't be passed on, because the endpoint's URL ends with its write path: query the storage itself, or take that path off the URL",
             ),
-            Refusal::NoStorage => (404, "this is a trial, which has no storage to query"),
+            Refusal::NoStorage => {
+                (404, "Highlander runs with --remote none, so there is no storage to query")
+            }
             // The specification asks for this status. Some senders then try another encoding.
             Refusal::UnknownWrite => (415, "remote write must be version 1 or 2 in snappy or zstd"),
             Refusal::QueueFull => (503, "the queue of an endpoint is full"),
@@ -154,19 +161,22 @@ impl Refusal {
             }
             Refusal::EndpointLacksCredentials => (503, "there are no credentials for the endpoint"),
             Refusal::RateLimited(_) => (503, "the storage is at its rate limit, and answers 429"),
-            Refusal::EndpointPauses(_) => (503, "one storage fails, and another asks for a pause"),
+            Refusal::EndpointPauses(_) => {
+                (503, "one storage is failing, and another has sent Retry-After")
+            }
             Refusal::EndpointTakesVersion1 => (
                 415,
-                "the endpoint takes only 1.0, and the body is malformed or above --max-decoded",
+                "the body can't be converted to remote write 1.0 for the storage: it is malformed or above --max-decoded",
             ),
             Refusal::NoBodyMemory => (503, "no memory left for request bodies"),
             Refusal::TooManyGroups => (503, "more groups than --max-groups"),
             Refusal::TooManySources => (503, "more sources in the group than --max-sources"),
             Refusal::PromotionChanged => (503, "a failover is under way"),
             Refusal::Behind => (503, "earlier samples are still waiting for the storage"),
-            Refusal::Ahead => {
-                (503, "its samples are more than --hold-window ahead of what is stored")
-            }
+            Refusal::Ahead => (
+                503,
+                "its samples are more than --hold-window ahead of samples that are still buffered",
+            ),
             Refusal::PromotionReserved => (503, "waiting for the replica that was promoted before"),
             Refusal::HoldFull => (503, "the buffer is full"),
             Refusal::HoldDirFailed => (503, "--hold-dir is full, or can't be written"),
@@ -320,14 +330,16 @@ pub const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 /// Returns the status and the message with which a malformed request head is refused.
 fn head_refusal(error: HeadError) -> (u16, &'static str) {
     match error {
-        HeadError::TooLong => (431, "the head is longer than 64 KiB"),
+        HeadError::TooLong => (431, "the request's headers are longer than 64 KiB"),
         HeadError::TooManyHeaders => (431, "more than 100 header lines"),
-        HeadError::TargetTooLong => (414, "the target is longer than 8 KiB"),
+        HeadError::TargetTooLong => (414, "the URL is longer than 8 KiB"),
         HeadError::BadLine => (400, "no HTTP/1.1 request"),
         HeadError::BareLineEnd => (400, "a line without CRLF"),
         HeadError::BadHeader => (400, "a malformed header line"),
         HeadError::BadTarget => (400, "a malformed target"),
-        HeadError::BadHost => (400, "not exactly one Host or tenant"),
+        HeadError::BadHost => {
+            (400, "the Host header is missing or repeated, or a tenant header is repeated")
+        }
         HeadError::BadLength => (400, "a malformed Content-Length"),
         HeadError::BadEncoding => (400, "a Transfer-Encoding other than chunked"),
         HeadError::LengthAndChunked => (400, "both Content-Length and Transfer-Encoding"),
@@ -340,7 +352,7 @@ fn proxy_header_text(error: ProxyHeaderError) -> &'static str {
     match error {
         ProxyHeaderError::TooLong => "the PROXY header is too long",
         ProxyHeaderError::BadLine | ProxyHeaderError::BadBlock => "the PROXY header is malformed",
-        ProxyHeaderError::BadChecksum => "the PROXY header was changed on its way",
+        ProxyHeaderError::BadChecksum => "the PROXY header has a wrong checksum",
     }
 }
 
@@ -349,7 +361,7 @@ fn chunk_text(error: ChunkError) -> &'static str {
     match error {
         ChunkError::BadSize => "a malformed chunk size",
         ChunkError::BadExtension => "a malformed chunk extension",
-        ChunkError::BadEnd => "a chunk that does not end where it says",
+        ChunkError::BadEnd => "a chunk of the body has a wrong length",
         ChunkError::BadTrailer => "a malformed trailer",
     }
 }

@@ -149,7 +149,10 @@ fn verdict_page_metrics_and_log_agree_at_each_stage_of_an_incident() {
     operator.sees(("wrong", "replica 'b' is down"), &["b"], RECOVERY_MAX);
     reads("resolved: storage 'main' was failing for");
     let b = Replica::start(listen, "b", 1);
-    operator.sees(("well", "all is well"), &[], RECOVERY_MAX);
+    // The restart in the outage may have cost scrapes.
+    let is_whole = operator.status().losses.is_empty();
+    let verdict = if is_whole { "all is well" } else { "data is flowing again" };
+    operator.sees(("well", verdict), &[], RECOVERY_MAX);
     reads("resolved: replica 'b' was down for");
     for past in ["Storage 'main' was failing", "Replica 'b' was down"] {
         operator.browser.until_text(past);

@@ -282,7 +282,7 @@ fn a_node_is_looked_at_and_steered_from_a_terminal() {
     assert_eq!(group(&proxy)["promoted"], "a");
     for (args, expected, part) in [
         (&["ctl", "promote", "--source", "x"][..], 1, "no such source"),
-        (&["ctl", "demote", "--source", "a"], 2, "'demote' is none of"),
+        (&["ctl", "demote", "--source", "a"], 2, "'demote' is no command"),
         (&["ctl"], 2, "act"),
     ] {
         let (code, text) = command(&admin, args);

@@ -111,8 +111,8 @@ fn sources_that_get_503_are_named_with_the_limit_that_they_met() {
     await_fault(&proxy, "refusals", "some senders get 503 from Highlander: more groups", &mut push);
     let place = "senders get 503 from Highlander: more sources in the group";
     await_fault(&proxy, "refusals", place, &mut push);
-    await_fault(&proxy, "refusals", "503 from Highlander: its samples are more than", &mut push);
-    assert!(wrong(&proxy).iter().any(|text| text.contains("replica 'b' gets 503")));
+    // Its samples are both too far ahead and too many.
+    await_fault(&proxy, "refusals", "replica 'b' gets 503 from Highlander", &mut push);
     assert_eq!(get(&mut admin(&proxy), "/-/ready").status, 200, "others are served");
     proxy.running.stop();
 }

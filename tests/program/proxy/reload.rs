@@ -580,12 +580,12 @@ fn a_queue_that_drains_is_sent_to_its_end_and_may_come_back_before() {
         assert_eq!((&leaving["name"], &leaving["removed"]), (&"b".into(), &true.into()));
         // Changed like this, the endpoint would overtake queued requests, or share their folder.
         for (text, part) in [
-            (remote_write(&[("a", &one, "", &[]), ("b", &two, "", &[])]), "is not closed yet"),
+            (remote_write(&[("a", &one, "", &[]), ("b", &two, "", &[])]), "is still being sent"),
             (with_queue(&one, &two, "", &drain).replace("name: b", "name: c"), "'b' and is not"),
             (
                 with_queue(&one, &two, "", &drain)
                     .replace("name: b", "name: b\n    out_of_order: allowed"),
-                "out_of_order can't change before",
+                "out_of_order can't change until",
             ),
         ] {
             let faults = rig.reload(&text).expect_err(part);

@@ -229,7 +229,7 @@ fn status_prints_json_and_no_flag_of_it_is_ignored_in_silence() {
         (&["ctl", "reload", "--key-file", "k"], 2, "are needed together"),
         (&["status", "--password-file", "p"], 0, "no effect without --user"),
         (&["status", "--ca-file", "c"], 0, "no effect unless --admin begins with https://"),
-        (&["ctl", "status", "--group", "g"], 0, "status shows all groups"),
+        (&["ctl", "status", "--group", "g"], 0, "status takes no group"),
     ] {
         let (code, out) = command(&admin, args);
         assert!(code == Some(expected) && out.contains(words), "{args:?}: {out}");

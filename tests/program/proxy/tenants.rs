@@ -220,7 +220,7 @@ fn a_standby_with_other_credentials_is_named_unless_it_is_known_to_be_a_replica(
         std::thread::sleep(Duration::from_millis(500));
     }
     let remark = "the credentials of standby replica 's2' differ from those of the promoted \
-                  replica 's1', and only the promoted one is stored. If they are different \
+                  replica 's1', and only the promoted replica's samples are stored. If they are different \
                   tenants, set --tenant-headers Authorization. If they are replicas, give them \
                   the same highlander_group.";
     assert_eq!(remarks(named), [remark]);

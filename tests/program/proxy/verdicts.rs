@@ -45,6 +45,26 @@ fn a_silence_is_withdrawn_when_its_time_is_delivered_after_all() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
+fn a_silence_whose_time_never_comes_is_listed_once_as_undelivered() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, soon_lost);
+    let start = now_ms() - 146_000;
+    let mut pair = Server::pair(&rig, start);
+    play(&mut pair, 0..10);
+    until("the silence is listed", || rig.status()["losses"][0]["cause"] == "silence");
+    // The gap is listed when the replicas have passed it by some rounds.
+    let is_listed = (0..150).any(|_| {
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        let round = (now_ms() - start + 4_000) / 10_000;
+        play(&mut pair, round..round + 1);
+        losses(&rig) == ["undelivered"]
+    });
+    assert!(is_listed);
+    until("the silence is gone", || rig.status()["losses"][1].is_null());
+}
+
+#[test]
 fn rejected_metadata_is_a_note_because_no_sample_is_lost() {
     let storage = Storage::start(|_| Verdict::refuse(400, "a help text is too long"));
     let rig = rig_with(&storage, never_lost);

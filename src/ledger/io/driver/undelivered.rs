@@ -57,6 +57,13 @@ impl LedgerDriver {
             for [from, to] in self.poll_undelivered(&seat, now).unwrap_or_default() {
                 let loss = Loss::new(LossCause::Undelivered, MESSAGE.into(), now).between(from, to);
                 self.context.losses.add_uncounted(Loss { group: Some(seat.name.labels()), ..loss });
+                // This loss says for certain what the silence has only suspected.
+                let is_same = |it: &mut [UnixMillis; 2]| {
+                    seat.id == self.group.id && it[0].0 < to && from < it[1].0
+                };
+                if let Some([began, _]) = self.reports.ended_silence.take_if(is_same) {
+                    self.context.losses.withdraw_silence(&seat.name.labels(), began, now);
+                }
             }
         }
         let own = self.reports.undelivered.get(&self.group.id);
