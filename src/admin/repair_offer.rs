@@ -32,6 +32,7 @@ pub fn of(state: &AdminState, loss: &Loss) -> (String, String) {
         is_labelled: state
             .groups
             .group_values
+            .all
             .lock_blocking()
             .is_own(&first_seat.tenant, &first_seat.group),
         replicas: sources.len(),

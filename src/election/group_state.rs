@@ -13,7 +13,6 @@ use crossbeam::utils::CachePadded;
 use crate::base::limits::{ERROR_SHOWN_FOR, GROUPS_MAX};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::delivery_marks::DeliveryMarks;
-use crate::election::group_values::GroupValues;
 use crate::election::group_view::{Cause, Epoch, Event, GroupView, NodeRole, Peer, RouteDecision};
 use crate::election::lost_standby::LostStandby;
 use crate::election::mirror_state::MirrorReach;
@@ -21,14 +20,13 @@ use crate::election::progress::GroupProgress;
 use crate::election::promotion::{ViewChange, WantedSource};
 use crate::election::refusals::RefusalLog;
 use crate::election::replica_notes::ReplicaNote;
-use crate::election::replica_values::ReplicaValues;
 use crate::election::seat_history::SeatHistory;
 use crate::election::seats::{Seats, seat_name};
+use crate::election::shared_values::{SharedGroupValues, SharedReplicaValues};
 use crate::election::source::{GroupId, GroupName, Payload, SourceId, SourceName, Weight};
 use crate::election::source_state::SourceState;
 use crate::election::tenant_usage::{TenantUsage, TotalUsage};
 use crate::runtime::copy_on_write::CopyOnWrite;
-use crate::runtime::core_lock::CoreLock;
 
 /// The shared state of one group: its view, its sources and its delivery marks.
 #[derive(Debug)]
@@ -537,8 +535,8 @@ pub enum RegistryFull {
 pub struct GroupRegistry {
     /// Replica label values of all groups. Kept here because a request's group may not exist yet
     /// when its sender is determined.
-    pub replica_values: CoreLock<ReplicaValues>,
-    pub group_values: CoreLock<GroupValues>,
+    pub replica_values: SharedReplicaValues,
+    pub group_values: SharedGroupValues,
     /// Requests and connections that were answered 503 before their group was known.
     pub refusals: RefusalLog,
     groups: ArcSwap<BTreeMap<GroupName, Arc<GroupState>>>,
@@ -581,8 +579,8 @@ impl GroupRegistry {
     /// Creates an empty registry. `cores` is the number of cores that handle requests.
     pub fn new(cores: usize, sources_max: usize) -> GroupRegistry {
         GroupRegistry {
-            replica_values: CoreLock::default(),
-            group_values: CoreLock::default(),
+            replica_values: SharedReplicaValues::default(),
+            group_values: SharedGroupValues::default(),
             refusals: RefusalLog::default(),
             groups: ArcSwap::default(),
             usage: Arc::default(),

@@ -31,12 +31,15 @@ use std::net::IpAddr;
 
 use crate::base::time::Millis;
 use crate::wire::remote_write::group_labels::GroupTally;
-use client::{Client, EXPIRY, Name};
-pub use client::{Origin, TARGETS_SHOWN_AFTER};
+pub use client::{Client, Origin, TARGETS_SHOWN_AFTER};
+use client::{EXPIRY, Name};
 
 const SWEEP_INTERVAL: Millis = Millis(60_000);
 /// Limit on clients, values and targets together: 50 for each group of a full node, and some 20 MB.
 const ENTRIES_MAX: usize = 50_000;
+/// Evidence with more entries is not copied, so the requests that it concerns take the lock.
+const COPIED_VALUES_MAX: usize = 8;
+const COPIED_TARGETS_MAX: usize = 512;
 
 /// The evidence about each tenant's clients.
 #[derive(Debug, Default)]
@@ -58,13 +61,15 @@ pub struct Found {
 struct Tenant {
     /// A client is an address, with its source's name if it has one.
     clients: HashMap<(IpAddr, Name), Client>,
-    /// The targets whose series have a foreign value. A restarted replica has a new address, and
-    /// learns from these before it has shown its own targets.
-    targets: HashMap<u64, ForeignTarget>,
+    targets: ForeignTargets,
 }
 
-#[derive(Debug)]
-struct ForeignTarget {
+/// The targets whose series have a foreign value. A restarted replica has a new address, and learns
+/// from these before it has shown its own targets.
+pub type ForeignTargets = HashMap<u64, ForeignTarget>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForeignTarget {
     group: Name,
     /// The number of targets that have the group's value.
     weight: u64,
@@ -93,22 +98,40 @@ impl GroupValues {
         let Tenant { clients, targets } = self.tenants.entry(origin.tenant.into()).or_default();
         self.entries -= targets.len() + clients.get(&key).map_or(0, Client::entries);
         let client = clients.entry(key).or_default();
-        let weight_against = |tally: &GroupTally| {
-            let known = tally.targets().filter_map(|it| targets.get(&it));
-            known.map(|it| it.weight).max().unwrap_or_default()
-        };
-        client.learn(tallies, origin, weight_against, now);
-        let found = match client.own_value_among(tallies) {
-            Some(group) => Found { group: group.into(), is_unattributed: false },
-            None => guess(client, targets, tallies, origin.connection),
-        };
-        if let Some(weight) = client.targets_of_own(&found.group).filter(|_| !found.is_unattributed)
-        {
-            note_targets(targets, tallies, (&found.group, weight), now);
-        }
-        client.last_group.clone_from(&found.group);
+        let found = learn(client, targets, tallies, origin, now);
         self.entries += targets.len() + client.entries();
         Some(found)
+    }
+
+    /// Answers as [`GroupValues::on_request`] does, if that would learn nothing from the request.
+    pub fn find_if_known(
+        (client, targets): (&Client, &ForeignTargets),
+        tallies: &[GroupTally],
+        origin: &Origin<'_>,
+        now: Millis,
+    ) -> Option<Found> {
+        if tallies.is_empty() {
+            let group = origin.connection.unwrap_or(&client.last_group).into();
+            return Some(Found { group, is_unattributed: false });
+        }
+        let named = tallies.iter().flat_map(GroupTally::targets);
+        let own =
+            ForeignTargets::from_iter(named.filter_map(|it| Some((it, targets.get(&it)?.clone()))));
+        let mut after = (client.clone(), own.clone());
+        let found = learn(&mut after.0, &mut after.1, tallies, origin, now);
+        (after.0 == *client && after.1 == own).then_some(found)
+    }
+
+    /// Returns copies of the evidence about a request's client and tenant, unless that is too much.
+    pub fn copies_for(&self, origin: &Origin<'_>) -> (Option<Client>, Option<ForeignTargets>) {
+        let Some(Tenant { clients, targets }) = self.tenants.get(origin.tenant) else {
+            return (None, None);
+        };
+        let client = clients.get(&(origin.address, origin.source.into()));
+        (
+            client.filter(|it| it.values.len() <= COPIED_VALUES_MAX).cloned(),
+            (targets.len() <= COPIED_TARGETS_MAX).then(|| targets.clone()),
+        )
     }
 
     /// Returns whether a group's name has turned out to be no sender's value, but a foreign one.
@@ -161,10 +184,35 @@ impl Tenant {
     }
 }
 
+/// Adds a request with series to the evidence, and returns its group. Of `targets`, only those of the
+/// request are read or changed.
+fn learn(
+    client: &mut Client,
+    targets: &mut ForeignTargets,
+    tallies: &[GroupTally],
+    origin: &Origin<'_>,
+    now: Millis,
+) -> Found {
+    let weight_against = |tally: &GroupTally| {
+        let known = tally.targets().filter_map(|it| targets.get(&it));
+        known.map(|it| it.weight).max().unwrap_or_default()
+    };
+    client.learn(tallies, origin, weight_against, now);
+    let found = match client.own_value_among(tallies) {
+        Some(group) => Found { group: group.into(), is_unattributed: false },
+        None => guess(client, targets, tallies, origin.connection),
+    };
+    if let Some(weight) = client.targets_of_own(&found.group).filter(|_| !found.is_unattributed) {
+        note_targets(targets, tallies, (&found.group, weight), now);
+    }
+    client.last_group.clone_from(&found.group);
+    found
+}
+
 /// Finds the group of a request that has none of its client's own values: steps 2 to 6.
 fn guess(
     client: &Client,
-    targets: &HashMap<u64, ForeignTarget>,
+    targets: &ForeignTargets,
     tallies: &[GroupTally],
     connection: Option<&[u8]>,
 ) -> Found {
@@ -194,7 +242,7 @@ fn guess(
 
 /// Records that the request's targets with other values belong to its group.
 fn note_targets(
-    targets: &mut HashMap<u64, ForeignTarget>,
+    targets: &mut ForeignTargets,
     tallies: &[GroupTally],
     (group, weight): (&[u8], u64),
     now: Millis,

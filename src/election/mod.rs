@@ -2,6 +2,7 @@
 //! [`ledger`](crate::ledger) decides which samples are sent, and prefers the promoted source's.
 //!
 //! * [`identity`], [`replica_values`], [`group_values`]: identify the source of a request.
+//!   All cores read their evidence through [`shared_values`].
 //! * [`expiry`]: the timeout after which a source is lost, based on the [`rhythm`] of its pauses.
 //! * [`promotion`]: picks the source that replaces a lost or inferior one.
 //! * [`group_view`]: the result, and the route of each request that follows from it.
@@ -34,6 +35,7 @@ pub mod replica_values;
 pub mod rhythm;
 pub mod seat_history;
 pub mod seats;
+pub mod shared_values;
 pub mod source;
 pub mod source_state;
 pub mod tenant_hints;

@@ -37,10 +37,13 @@ const CLIENTS_MAX: usize = 4;
 /// Memory limit for all values, about 30 000 of them. Values without `up` are evicted first.
 const BYTES_MAX: usize = 8 << 20;
 
+/// A group with more values, about 16, is not copied for each request. Its requests take the lock.
+const COPIED_BYTES_MAX: usize = 4096;
+
 /// The values of replica labels that each group has lately sent.
 #[derive(Debug, Default)]
 pub struct ReplicaValues {
-    groups: HashMap<GroupName, GroupValues>,
+    groups: HashMap<GroupName, ValuesOfGroup>,
     bytes: usize,
     swept_at: Millis,
 }
@@ -83,13 +86,12 @@ pub struct Attribution {
 impl ReplicaValues {
     /// Learns from the values in a request, and finds its senders.
     pub fn on_request(&mut self, tallies: &[Tally], context: &SenderContext<'_>) -> Attribution {
-        let tallies: Vec<&Tally> = tallies.iter().filter(|it| !it.value.is_empty()).collect();
-        let client = ClientId::of(context.client);
+        let (tallies, client) = (labelled(tallies), ClientId::of(context.client));
         self.sweep(context.now);
         let ReplicaValues { groups, bytes, .. } = self;
         if !tallies.is_empty() && !groups.contains_key(context.group) {
             *bytes += group_bytes(context.group);
-            groups.insert(context.group.clone(), GroupValues::default());
+            groups.insert(context.group.clone(), ValuesOfGroup::default());
         }
         let Some(group) = groups.get_mut(context.group) else {
             let sender = context.connection.cloned().map_or(Sender::ByHead, Sender::Labelled);
@@ -99,6 +101,12 @@ impl ReplicaValues {
         let attribution = group.on_request(&tallies, client, context);
         *bytes += group.bytes;
         attribution
+    }
+
+    /// Returns a copy of a group's values, unless they are too many.
+    pub fn copy_of(&self, group: &GroupName) -> Option<ValuesOfGroup> {
+        let Some(values) = self.groups.get(group) else { return Some(ValuesOfGroup::default()) };
+        (values.bytes <= COPIED_BYTES_MAX).then(|| values.clone())
     }
 
     /// Returns a note for `/status` if series recently kept a label that may identify a replica.
@@ -160,8 +168,8 @@ impl Sender {
 }
 
 /// The replica label values that one group has recently sent.
-#[derive(Debug, Default)]
-struct GroupValues {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ValuesOfGroup {
     values: HashMap<ReplicaValue, KnownValue>,
     /// Memory used by the values. It only shrinks at a sweep.
     bytes: usize,
@@ -170,14 +178,25 @@ struct GroupValues {
 }
 
 /// A replica label that was not removed although its value has `up` series.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct KeptLabel {
     name: String,
     value: String,
     at: Millis,
 }
 
-impl GroupValues {
+impl ValuesOfGroup {
+    /// Answers as [`ReplicaValues::on_request`] does, if that would learn nothing from the request.
+    pub fn attribute_if_known(
+        &self,
+        tallies: &[Tally],
+        context: &SenderContext<'_>,
+    ) -> Option<Attribution> {
+        let mut after = self.clone();
+        let found = after.on_request(&labelled(tallies), ClientId::of(context.client), context);
+        (after == *self).then_some(found)
+    }
+
     /// Finds a request's senders. `tallies` covers only the series that have replica labels.
     fn on_request(
         &mut self,
@@ -314,7 +333,7 @@ impl GroupValues {
 }
 
 /// The evidence on whether one replica label value identifies a sender.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct KnownValue {
     /// The value has been seen in only one request.
     is_new: bool,
@@ -374,8 +393,12 @@ impl ClientId {
     }
 }
 
+fn labelled(tallies: &[Tally]) -> Vec<&Tally> {
+    tallies.iter().filter(|it| !it.value.is_empty()).collect()
+}
+
 fn group_bytes(name: &GroupName) -> usize {
-    2 * size_of::<(GroupName, GroupValues)>() + name.tenant.len() + name.group.len()
+    2 * size_of::<(GroupName, ValuesOfGroup)>() + name.tenant.len() + name.group.len()
 }
 
 /// Truncates and escapes text from the network for printing.

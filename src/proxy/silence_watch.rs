@@ -54,7 +54,7 @@ impl SilenceWatch {
         // The requests before a sender's first `up` may have only an exporter's value of the group's label.
         let is_of_exporter = !self.is_confirmed && heard_for < SENDER_LAG_MAX;
         // A sender's first round may begin with the targets that have a value of their own.
-        let is_of_targets = || match ledgers.context.groups.group_values.try_lock() {
+        let is_of_targets = || match ledgers.context.groups.group_values.all.try_lock() {
             Some(values) => values.is_foreign(&group.name.tenant, &group.name.group),
             None => group.is_foreign(),
         };

@@ -435,8 +435,11 @@ impl SourceResolver {
             connection: self.sender_value.as_ref(),
             now: self.core.now(),
         };
-        let found =
-            self.core.lock(&self.core.groups.replica_values).await.on_request(tallies, &context);
+        let values = &self.core.groups.replica_values;
+        let found = match values.find(tallies, &context) {
+            Some(found) => found,
+            None => values.learn(&mut *self.core.lock(&values.all).await, tallies, &context),
+        };
         self.labels_read = Some([self.labels_read.map_or(context.now, |it| it[0]), context.now]);
         let sender = found.senders.first().and_then(Sender::value);
         let mut values = tallies.iter().map(|it| &it.value).chain(context.connection);

@@ -15,4 +15,5 @@ pub mod planted_panic;
 pub mod process;
 pub mod remembered_names;
 pub mod resolver;
+pub mod snapshots;
 pub mod waker;

@@ -46,17 +46,17 @@ pub fn start(
     log: &Log,
 ) -> io::Result<Vec<FileThread>> {
     let [of_losses, of_groups] = [LOSSES_FILE, GROUPS_FILE].map(|it| dir.join(it));
-    if let Some(earlier) = read(&of_losses, ("earlier losses", parse), log) {
+    if let Some(earlier) = read(&of_losses, "earlier losses", parse, log) {
         list.restore(earlier);
     }
-    if let Some(saved) = read(&of_groups, ("the senders' groups", Saved::parse), log) {
-        *groups.group_values.lock_blocking() = GroupValues::restored(saved, now);
+    if let Some(saved) = read(&of_groups, "the senders' groups", Saved::parse, log) {
+        *groups.group_values.all.lock_blocking() = GroupValues::restored(saved, now);
     }
     let losses = move || {
         Some(list.all()).filter(|it| !it.is_empty() || list.changes() > 0).map(|it| encode(&it))
     };
     let groups = move || {
-        let saved = groups.group_values.lock_blocking().save();
+        let saved = groups.group_values.all.lock_blocking().save();
         saved.map(|it| it.encode())
     };
     Ok(vec![
@@ -65,7 +65,7 @@ pub fn start(
     ])
 }
 
-fn read<T>(path: &Path, (what, parse): (&str, fn(&[u8]) -> Option<T>), log: &Log) -> Option<T> {
+fn read<T>(path: &Path, what: &str, parse: fn(&[u8]) -> Option<T>, log: &Log) -> Option<T> {
     let read = fs::read(path).and_then(|it| parse(&it).ok_or(io::ErrorKind::InvalidData.into()));
     if let Some(error) = read.as_ref().err().filter(|it| it.kind() != io::ErrorKind::NotFound) {
         log.warn(&format!("{}: {what} can't be read: {error}", path.display()));

@@ -62,6 +62,7 @@ const SHARED: &[&str] = &[
     "election/group_state.rs",
     "election/group_state/forgetting.rs",
     "election/mirror_state.rs",
+    "election/shared_values.rs",
     "election/source_state.rs",
     "election/tenant_hints.rs",
     "election/tenant_usage.rs",

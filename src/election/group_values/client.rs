@@ -29,7 +29,7 @@ pub struct Origin<'o> {
     pub is_pooled: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
     pub values: HashMap<Name, Value>,
     /// One of its connections has carried several senders, so connections prove nothing.
@@ -42,7 +42,7 @@ pub struct Client {
     pub heard_at: Millis,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Value {
     /// The targets whose `up` has the value.
     targets: TargetCount,

@@ -10,7 +10,7 @@ use crate::base::time::Millis;
 const HASHES_MAX: usize = 64;
 
 /// The smallest hashes in ascending order, each with the time at which it last came.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetCount(Vec<(u64, Millis)>);
 
 impl TargetCount {

@@ -71,7 +71,11 @@ impl SourceResolver {
             is_pooled: self.is_pooled,
         };
         let (core, now) = (&self.core, self.core.now());
-        let found = core.lock(&core.groups.group_values).await.on_request(tallies, &origin, now)?;
+        let values = &core.groups.group_values;
+        let found = match values.find(tallies, &origin, now) {
+            Some(found) => found,
+            None => values.learn(&mut *core.lock(&values.all).await, tallies, &origin, now)?,
+        };
         if found.is_unattributed {
             core.handle.grouping_error.note(now, || unattributed(origin.address, &tallies[0]));
         }

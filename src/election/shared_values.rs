@@ -1,0 +1,193 @@
+//! Shares the evidence about `--replica-labels` and `--group-labels` among all cores.
+//!
+//! Nearly all requests teach nothing new. So a core first tries its request on a copy of the few
+//! facts that concern it, which are published through arc-swap. If the copy comes out unchanged, the
+//! original would have too, and would have given the same answer. Only a change takes the lock. There
+//! is no second rule for the usual case that could drift from the first.
+//!
+//! Each request would change the times at which its values were last heard. Therefore the evidence
+//! has a coarse clock, and a sender takes the lock for that about once in [`PERIOD`].
+
+use std::net::IpAddr;
+
+use crate::base::time::Millis;
+use crate::election::group_values::{Client, ForeignTargets, Found, GroupValues, Origin};
+use crate::election::replica_values::{Attribution, ReplicaValues, SenderContext, ValuesOfGroup};
+use crate::election::source::GroupName;
+use crate::runtime::core_lock::CoreLock;
+use crate::runtime::snapshots::Snapshots;
+use crate::wire::remote_write::group_labels::GroupTally;
+use crate::wire::remote_write::replica_labels::Tally;
+
+/// The evidence measures spans of one to eleven minutes, so this is precise enough.
+const PERIOD: Millis = Millis(10_000);
+
+#[derive(Debug, Default)]
+pub struct SharedReplicaValues {
+    pub all: CoreLock<ReplicaValues>,
+    groups: Snapshots<GroupName, ValuesOfGroup>,
+}
+
+#[derive(Debug, Default)]
+pub struct SharedGroupValues {
+    pub all: CoreLock<GroupValues>,
+    clients: Snapshots<ClientKey, Client>,
+    /// By tenant.
+    targets: Snapshots<Box<[u8]>, ForeignTargets>,
+}
+
+/// A client's tenant, address and source name.
+type ClientKey = (Box<[u8]>, IpAddr, Box<[u8]>);
+
+impl SharedReplicaValues {
+    /// Finds a request's senders without a lock. Returns `None` if it needs [`Self::learn`].
+    pub fn find(&self, tallies: &[Tally], context: &SenderContext<'_>) -> Option<Attribution> {
+        let context = SenderContext { now: coarse(context.now), ..*context };
+        self.groups.get(context.group, context.now)?.value.attribute_if_known(tallies, &context)
+    }
+
+    /// Learns from a request, and finds its senders. `all` is the locked [`Self::all`].
+    pub fn learn(
+        &self,
+        all: &mut ReplicaValues,
+        tallies: &[Tally],
+        context: &SenderContext<'_>,
+    ) -> Attribution {
+        let context = SenderContext { now: coarse(context.now), ..*context };
+        let found = all.on_request(tallies, &context);
+        self.groups.publish(context.group.clone(), context.now, all.copy_of(context.group));
+        found
+    }
+}
+
+impl SharedGroupValues {
+    /// Finds a request's group without a lock. Returns `None` if it needs [`Self::learn`].
+    pub fn find(&self, tallies: &[GroupTally], origin: &Origin<'_>, now: Millis) -> Option<Found> {
+        let (key, now) = (key_of(origin), coarse(now));
+        let (client, targets) = (self.clients.get(&key, now)?, self.targets.get(&key.0, now)?);
+        GroupValues::find_if_known((&client.value, &targets.value), tallies, origin, now)
+    }
+
+    /// Learns from a request, and returns its group. `all` is the locked [`Self::all`].
+    pub fn learn(
+        &self,
+        all: &mut GroupValues,
+        tallies: &[GroupTally],
+        origin: &Origin<'_>,
+        now: Millis,
+    ) -> Option<Found> {
+        let now = coarse(now);
+        let found = all.on_request(tallies, origin, now);
+        let (client, targets) = all.copies_for(origin);
+        self.targets.publish(origin.tenant.into(), now, targets);
+        self.clients.publish(key_of(origin), now, client);
+        found
+    }
+}
+
+fn key_of(origin: &Origin<'_>) -> ClientKey {
+    (origin.tenant.into(), origin.address, origin.source.into())
+}
+
+fn coarse(now: Millis) -> Millis {
+    Millis(now.0 / PERIOD.0 * PERIOD.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::Xoshiro256PlusPlus as Dice;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+    use crate::election::source::SourceName;
+    use crate::wire::remote_write::replica_labels::{ReplicaLabels, ReplicaValue};
+
+    const REQUESTS: u64 = 3_000;
+    const NAMES: [&str; 4] = ["a", "b", "db1", ""];
+
+    /// Returns the values of a sender's request, each with whether it is on an `up`. `odd` is the
+    /// chance of a value that is not the sender's own.
+    fn values(dice: &mut Dice, sender: usize, odd: f64) -> Vec<(&'static str, bool)> {
+        let chance = |it| if it == sender { 1.0 - odd } else { odd };
+        let places = Vec::from_iter((0..NAMES.len()).filter(|it| dice.random_bool(chance(*it))));
+        places.into_iter().map(|it| (NAMES[it], dice.random_bool(0.1))).collect()
+    }
+
+    /// Plays the seeds with a request each 100 ms, and asserts that a healthy pair needs few locks.
+    /// `play` returns its number of locks.
+    fn assert_seeds(play: impl Fn(&mut Dice, f64) -> u64) {
+        for seed in 0..12 {
+            let odd = [0.0, 0.02, 0.3][seed as usize % 3];
+            let locks = play(&mut Dice::seed_from_u64(seed), odd);
+            assert!(odd > 0.0 || locks < REQUESTS / 10, "seed {seed}: {locks} locks");
+        }
+    }
+
+    #[test]
+    fn senders_are_found_as_under_the_lock_and_mostly_without_it() {
+        let (labels, group) = (ReplicaLabels::new(&["replica".into()]), GroupName::default());
+        assert_seeds(|dice, odd| {
+            let (shared, mut locked) = (SharedReplicaValues::default(), ReplicaValues::default());
+            let (mut connections, mut locks) = ([None, None], 0);
+            for now in (0..REQUESTS).map(|it| Millis(100 * it)) {
+                let sender = dice.random_range(0..2);
+                let tally = |(name, has_up): (&str, bool)| Tally {
+                    value: ReplicaValue::new(&[name.as_bytes()]),
+                    series: 5,
+                    has_up,
+                };
+                let tallies = Vec::from_iter(values(dice, sender, odd).into_iter().map(tally));
+                let connection: &Option<ReplicaValue> = &connections[sender];
+                let context = SenderContext {
+                    labels: &labels,
+                    group: &group,
+                    client: &SourceName::Named(NAMES[sender].as_bytes().into()),
+                    is_named: false,
+                    connection: connection.as_ref(),
+                    now,
+                };
+                let found = shared.find(&tallies, &context).unwrap_or_else(|| {
+                    locks += 1;
+                    shared.learn(&mut shared.all.lock_blocking(), &tallies, &context)
+                });
+                let context = SenderContext { now: coarse(now), ..context };
+                assert_eq!(found, locked.on_request(&tallies, &context));
+                connections[sender] = found.senders[0].value().cloned();
+            }
+            locks
+        });
+    }
+
+    #[test]
+    fn groups_are_found_as_under_the_lock_and_mostly_without_it() {
+        assert_seeds(|dice, odd| {
+            let (shared, mut locked) = (SharedGroupValues::default(), GroupValues::default());
+            let (mut connections, mut locks) = ([None::<Box<[u8]>>, None], 0);
+            for now in (0..REQUESTS).map(|it| Millis(100 * it)) {
+                let (sender, target) = (dice.random_range(0..2), dice.random_range(1..4));
+                let tally = |(name, has_up): (&str, bool)| GroupTally {
+                    value: name.as_bytes().into(),
+                    target,
+                    ups: Vec::from_iter(has_up.then_some(target)),
+                    ..GroupTally::default()
+                };
+                let tallies = Vec::from_iter(values(dice, sender, odd).into_iter().map(tally));
+                let origin = Origin {
+                    tenant: b"",
+                    address: [10, 0, 0, sender as u8].into(),
+                    source: b"",
+                    connection: connections[sender].as_deref(),
+                    replica: None,
+                    is_pooled: false,
+                };
+                let found = shared.find(&tallies, &origin, now).or_else(|| {
+                    locks += 1;
+                    shared.learn(&mut shared.all.lock_blocking(), &tallies, &origin, now)
+                });
+                assert_eq!(found, locked.on_request(&tallies, &origin, coarse(now)));
+                connections[sender] = found.map(|it| it.group);
+            }
+            locks
+        });
+    }
+}
