@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use highlander::base::time::UnixMillis;
 use highlander::wire::remote_write::error::BodyError;
 use highlander::wire::remote_write::label_cache::{
-    Identity, LabelCache, LabelSetKey, PREFETCHED_MAX,
+    Cached, LabelCache, LabelSetKey, PREFETCHED_MAX,
 };
 use highlander::wire::remote_write::labels::LabelSet;
 use highlander::wire::remote_write::points::{Counts, first_timestamp};
@@ -482,25 +482,25 @@ fn first(protocol: Protocol, block: &[u8], decoded_bytes_max: usize) -> Option<i
 
 /// The plain twin of the shared label cache.
 #[derive(Default)]
-pub struct PlainCache(pub HashMap<LabelSetKey, Identity>);
+pub struct PlainCache(pub HashMap<LabelSetKey, Cached>);
 
 impl LabelCache for PlainCache {
-    fn guess(&mut self, _: LabelSetKey) -> Option<Identity> {
+    fn guess(&mut self, _: LabelSetKey) -> Option<Cached> {
         None
     }
 
-    fn find(&mut self, key: LabelSetKey) -> Option<Identity> {
+    fn find(&mut self, key: LabelSetKey) -> Option<Cached> {
         self.0.get(&key).copied()
     }
 
     fn find_most(
         &mut self,
         keys: &[LabelSetKey; PREFETCHED_MAX],
-    ) -> [Option<Identity>; PREFETCHED_MAX] {
+    ) -> [Option<Cached>; PREFETCHED_MAX] {
         keys.map(|key| self.find(key))
     }
 
-    fn add(&mut self, key: LabelSetKey, identity: Identity) {
-        assert!(self.0.insert(key, identity).is_none(), "a series is added once");
+    fn add(&mut self, key: LabelSetKey, cached: Cached) {
+        assert!(self.0.insert(key, cached).is_none(), "a series is added once");
     }
 }

@@ -12,14 +12,16 @@
 //! An entry is checked by 61 bits of its key, and found in the index by 20 to 32 others.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
 
 use crate::base::time::Millis;
 use crate::ledger::state::table::EntryPredictor;
-use crate::wire::remote_write::label_cache::{Identity, LabelCache, LabelSetKey, PREFETCHED_MAX};
+use crate::wire::remote_write::label_cache::{
+    Cached, Identity, LabelCache, LabelSetKey, PREFETCHED_MAX,
+};
 use crate::wire::remote_write::samples::{Role, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
@@ -27,7 +29,7 @@ use crate::wire::remote_write::series::SeriesId;
 const RENEWED_EVERY: Millis = Millis(60 * 60_000);
 /// The table is also replaced once the series of one entry in so many have moved to other nodes.
 const LEFT_PARTS: usize = 8;
-/// Entries that are allocated together: 64 KiB.
+/// Entries that are allocated together: 72 KiB.
 const CHUNK_ENTRIES: usize = 2048;
 /// Entries that a reader reserves at once, so that those of two cores don't interleave.
 const RUN_ENTRIES: usize = 128;
@@ -36,8 +38,9 @@ const ENTRIES_MIN: usize = 4 * CHUNK_ENTRIES;
 /// hash.
 const NUMBER_BITS: u32 = 25;
 const ENTRIES_MAX: usize = (1 << NUMBER_BITS) - CHUNK_ENTRIES;
-/// Memory per cached series: an entry, and its one and a half slots in the index.
-const ENTRY_BYTES: usize = size_of::<Entry>() + 3 * size_of::<AtomicU32>() / 2;
+/// Memory per cached series: an entry, its cuts, and its one and a half slots in the index.
+const ENTRY_BYTES: usize = STORED_BYTES + 3 * size_of::<AtomicU32>() / 2;
+const STORED_BYTES: usize = size_of::<Entry>() + size_of::<Cuts>();
 /// Nine keys in ten are within so many slots of their first one.
 const NEAR_SLOTS: usize = 4;
 /// Slots of the index in the smallest page of memory.
@@ -58,7 +61,7 @@ struct Table {
     generation: u64,
     /// When the table was created.
     made: Millis,
-    chunks: Box<[OnceLock<Box<[Entry]>>]>,
+    chunks: Box<[OnceLock<Chunk>]>,
     /// Open-addressed, and at most two thirds full. 0 is a free slot.
     index: Box<[AtomicU32]>,
     /// The number of entries that readers have asked for. Keeps rising when the table is full.
@@ -66,6 +69,16 @@ struct Table {
     /// The number of series whose groups have moved to other nodes.
     left: AtomicUsize,
 }
+
+/// The cuts stand apart, so that no entry spans two cache lines.
+#[derive(Debug)]
+struct Chunk {
+    entries: Box<[Entry; CHUNK_ENTRIES]>,
+    cuts: Box<[Cuts; CHUNK_ENTRIES]>,
+}
+
+/// The offsets of an entry's replica labels.
+type Cuts = [AtomicU16; 2];
 
 /// The cached ID, target and kind of one series.
 #[derive(Debug, Default)]
@@ -167,12 +180,12 @@ impl Table {
     }
 
     fn bytes(&self) -> usize {
-        self.wanted().min(self.capacity()) * size_of::<Entry>() + size_of_val(&*self.index)
+        self.wanted().min(self.capacity()) * STORED_BYTES + size_of_val(&*self.index)
     }
 
     #[inline(always)]
-    fn entry(&self, number: usize) -> Option<&Entry> {
-        self.chunks.get(number / CHUNK_ENTRIES)?.get()?.get(number % CHUNK_ENTRIES)
+    fn entry(&self, number: usize) -> Option<Place<'_>> {
+        Some(self.chunks.get(number / CHUNK_ENTRIES)?.get()?.place(number))
     }
 
     /// Returns the first slot of a key in the index.
@@ -187,53 +200,76 @@ impl Table {
     }
 }
 
-impl Entry {
+impl Chunk {
+    fn new() -> Chunk {
+        fn zeros<T: Default>() -> Box<[T; CHUNK_ENTRIES]> {
+            let all: Box<[T]> = (0..CHUNK_ENTRIES).map(|_| T::default()).collect();
+            all.try_into().ok().expect("it has that length")
+        }
+        Chunk { entries: zeros(), cuts: zeros() }
+    }
+
     #[inline(always)]
-    fn identity_of(&self, key: LabelSetKey) -> Option<Identity> {
+    fn place(&self, number: usize) -> Place<'_> {
+        Place(&self.entries[number % CHUNK_ENTRIES], &self.cuts[number % CHUNK_ENTRIES])
+    }
+}
+
+/// An entry with its cuts.
+#[derive(Clone, Copy)]
+struct Place<'t>(&'t Entry, &'t Cuts);
+
+impl Place<'_> {
+    #[inline(always)]
+    fn read(self, key: LabelSetKey) -> Option<Cached> {
+        let Place(entry, cuts) = self;
         // Acquire: whoever sees the check sees the other fields, which never change afterwards.
-        let check = self.check.load(Ordering::Acquire);
+        let check = entry.check.load(Ordering::Acquire);
         (check & !ROLE_MASK == key_check_value(key)).then(|| {
-            let [low, high] = self.series.each_ref().map(|it| it.load(Ordering::Relaxed));
-            Identity {
+            let [low, high] = entry.series.each_ref().map(|it| it.load(Ordering::Relaxed));
+            let identity = Identity {
                 series: SeriesId(u128::from(high) << 64 | u128::from(low)),
-                target: TargetId(self.target.load(Ordering::Relaxed)),
+                target: TargetId(entry.target.load(Ordering::Relaxed)),
                 role: ROLES[(check & ROLE_MASK) as usize],
-            }
+            };
+            Cached { identity, cuts: cuts.each_ref().map(|it| it.load(Ordering::Relaxed)) }
         })
     }
 
-    fn write(&self, key: LabelSetKey, Identity { series, target, role }: Identity) {
-        self.series[0].store(series.0 as u64, Ordering::Relaxed);
-        self.series[1].store((series.0 >> 64) as u64, Ordering::Relaxed);
-        self.target.store(target.0, Ordering::Relaxed);
-        // Release: see `identity_of`.
-        self.check.store(key_check_value(key) | role as u64, Ordering::Release);
+    fn write(self, key: LabelSetKey, cached: Cached) {
+        let (Place(entry, cuts), Identity { series, target, role }) = (self, cached.identity);
+        entry.series[0].store(series.0 as u64, Ordering::Relaxed);
+        entry.series[1].store((series.0 >> 64) as u64, Ordering::Relaxed);
+        entry.target.store(target.0, Ordering::Relaxed);
+        cuts.iter().zip(cached.cuts).for_each(|(cut, at)| cut.store(at, Ordering::Relaxed));
+        // Release: see `read`.
+        entry.check.store(key_check_value(key) | role as u64, Ordering::Release);
     }
 }
 
 // The index is accessed relaxed: a slot is only a hint, and each entry is checked by itself.
 impl LabelCache for OpenTable<'_> {
     #[inline]
-    fn guess(&mut self, key: LabelSetKey) -> Option<Identity> {
+    fn guess(&mut self, key: LabelSetKey) -> Option<Cached> {
         let table = &**self.table;
-        self.cursor.trail.guess(|number| table.entry(number)?.identity_of(key))
+        self.cursor.trail.guess(|number| table.entry(number)?.read(key))
     }
 
-    fn find(&mut self, key: LabelSetKey) -> Option<Identity> {
+    fn find(&mut self, key: LabelSetKey) -> Option<Cached> {
         let slots = self.table.probe(key).map(|it| it.load(Ordering::Relaxed));
         let tagged = slots.take_while(|it| *it != 0).filter(|it| it >> NUMBER_BITS == key_tag(key));
-        let (number, identity) = tagged
+        let (number, cached) = tagged
             .map(slot_entry_number)
-            .find_map(|number| Some((number, self.table.entry(number)?.identity_of(key)?)))?;
+            .find_map(|number| Some((number, self.table.entry(number)?.read(key)?)))?;
         self.cursor.trail.on_found(number);
-        Some(identity)
+        Some(cached)
     }
 
     /// Loads the slots, and then their entries. Without a branch between them, their cache misses overlap.
     fn find_most(
         &mut self,
         keys: &[LabelSetKey; PREFETCHED_MAX],
-    ) -> [Option<Identity>; PREFETCHED_MAX] {
+    ) -> [Option<Cached>; PREFETCHED_MAX] {
         let table = &**self.table;
         let near = keys.map(|key| {
             let slots = table.index[table.home(key)..].first_chunk();
@@ -251,9 +287,9 @@ impl LabelCache for OpenTable<'_> {
         });
         let entries = numbers.map(|it| table.entry(it));
         std::hint::black_box(
-            entries.iter().flatten().fold(0, |all, it| all ^ it.check.load(Ordering::Relaxed)),
+            entries.iter().flatten().fold(0, |all, it| all ^ it.0.check.load(Ordering::Relaxed)),
         );
-        let found = std::array::from_fn(|place| entries[place]?.identity_of(keys[place]));
+        let found = std::array::from_fn(|place| entries[place]?.read(keys[place]));
         found
             .iter()
             .rposition(Option::is_some)
@@ -261,7 +297,7 @@ impl LabelCache for OpenTable<'_> {
         found
     }
 
-    fn add(&mut self, key: LabelSetKey, identity: Identity) {
+    fn add(&mut self, key: LabelSetKey, cached: Cached) {
         let OpenTable { table, cursor } = self;
         let number = cursor.reserved.next().unwrap_or_else(|| {
             // Relaxed: only the numbers have to differ.
@@ -273,11 +309,11 @@ impl LabelCache for OpenTable<'_> {
         // The reader with the chunk's first entry allocates it. Other readers do not block on that,
         // and leave their series uncached until the next scrape.
         let entries = match number % CHUNK_ENTRIES {
-            0 => Some(chunk.get_or_init(|| (0..CHUNK_ENTRIES).map(|_| Entry::default()).collect())),
+            0 => Some(chunk.get_or_init(Chunk::new)),
             _ => chunk.get(),
         };
         let Some(entries) = entries else { return };
-        entries[number % CHUNK_ENTRIES].write(key, identity);
+        entries.place(number).write(key, cached);
         let slot = key_tag(key) << NUMBER_BITS | (number as u32 + 1);
         let free = table.probe(key).filter(|it| it.load(Ordering::Relaxed) == 0);
         let mut taken =
@@ -309,12 +345,15 @@ mod tests {
 
     const FREE: usize = 1 << 30;
 
-    fn all_series(count: usize) -> Vec<(LabelSetKey, Identity)> {
+    fn all_series(count: usize) -> Vec<(LabelSetKey, Cached)> {
         let hasher = SeriesHasher::new(1);
         let series = |number: usize| {
             let [key, series] = [b"k", b"s"].map(|it| hasher.of(&[(it, &number.to_le_bytes())]));
             let (target, role) = (TargetId(number as u64), ROLES[number % ROLES.len()]);
-            (LabelSetKey(key.0), Identity { series, target, role })
+            (
+                LabelSetKey(key.0),
+                Cached { identity: Identity { series, target, role }, cuts: [number as u16, 7] },
+            )
         };
         (0..count).map(series).collect()
     }
@@ -323,7 +362,7 @@ mod tests {
     fn scrape(
         table: &LabelTable,
         cursor: &mut Cursor,
-        all: &[(LabelSetKey, Identity)],
+        all: &[(LabelSetKey, Cached)],
     ) -> [usize; 2] {
         let (mut open, mut counts) = (table.open(cursor), [0; 2]);
         for some in all.as_chunks().0.iter().take(10) {
@@ -396,7 +435,7 @@ mod tests {
     fn the_table_takes_only_free_memory_and_keeps_the_series_that_fit() {
         let (table, cursor) = (LabelTable::default(), &mut Cursor::default());
         let all = all_series(100_000);
-        for (free, expected) in [(FREE, 100_000), (4 << 20, 26_624), (0, ENTRIES_MIN)] {
+        for (free, expected) in [(FREE, 100_000), (4 << 20, 24_576), (0, ENTRIES_MIN)] {
             let rounds = [(); 4].map(|()| {
                 table.on_tick(free, Millis(1));
                 scrape(&table, cursor, &all).iter().sum::<usize>()

@@ -9,7 +9,7 @@ use std::ops::Range;
 use super::edits::Edit;
 use super::error::BodyError;
 use super::label_cache::{
-    KnownPairs, LabelCache, LabelSetKey, LabelSetKeys, PREFETCHED_MAX, REPLICA_LABELS_MAX,
+    Cached, KnownPairs, LabelCache, LabelSetKey, LabelSetKeys, PREFETCHED_MAX,
 };
 use super::labels::{
     Label, SERIES_LABELS, SYMBOLS_KEPT_MAX, Symbols, TAG_LABEL, TAG_NAME, TAG_VALUE,
@@ -59,11 +59,11 @@ pub(super) struct Identified {
     pub replica: u64,
 }
 
-/// A series that was looked up before its turn.
-struct SeriesAhead {
-    labels: Range<usize>,
-    identity: Option<Identity>,
-    cuts: Range<usize>,
+/// Whether a series has been looked up in the cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lookup {
+    Due,
+    Missed,
 }
 
 /// Memory that an [`Identifier`] reuses from one request to the next.
@@ -94,16 +94,14 @@ pub(super) struct Identifier<'r, 'b> {
     aliases: Vec<([TextHash; 2], &'r [u8], TextHash)>,
     cache: Option<&'r mut dyn LabelCache>,
     keys: LabelSetKeys<'r, 'b>,
-    /// Sum of the hashes of the replica labels that the cache keys leave out.
+    /// Sum of the hashes of the replica labels that the cache keys expect.
     expected_replica: u64,
     /// The end offset of the last series that the cache failed to guess.
     missed_end: usize,
     /// The next series, the first one last, if they have been looked up together.
-    ahead: Vec<SeriesAhead>,
-    /// The edits that cut their replica labels.
-    cuts_ahead: Vec<Edit>,
-    /// The hash of those labels.
-    replica_ahead: u64,
+    ahead: Vec<(LabelSetKey, Option<Cached>)>,
+    /// The key of the last series that the cache lacked.
+    missed_key: Option<LabelSetKey>,
     /// The edits that remove the replica labels. `None` if a series has them in references that are
     /// not one packed field.
     pub edits: Option<Vec<Edit>>,
@@ -157,121 +155,122 @@ impl<'r, 'b> Identifier<'r, 'b> {
             expected_replica: 0,
             missed_end: 0,
             ahead: Vec::new(),
-            cuts_ahead: Vec::new(),
-            replica_ahead: 0,
+            missed_key: None,
             edits: Some(Vec::with_capacity(edits_expected)),
         })
+    }
+
+    pub fn has_cache(&self) -> bool {
+        self.cache.is_some()
     }
 
     /// Reads the leading labels of a series, as long as they have the usual encoding. Also returns
     /// the offset after them.
     #[inline(always)]
-    pub fn identify(&mut self, series: Range<usize>) -> (Identified, usize) {
-        let Some(cache) = &mut self.cache else { return self.parse(series) };
-        if let Some(SeriesAhead { labels, identity: Some(identity), cuts }) = self.ahead.pop() {
-            debug_assert_eq!(labels.start, series.start, "series are identified in order");
-            if let Some(edits) = &mut self.edits {
-                self.cuts_ahead[cuts].iter().for_each(|cut| edits.push(*cut));
-            }
-            self.missed_end = series.end;
-            return (Identified { identity, replica: self.replica_ahead }, labels.end);
+    pub fn identify(&mut self, series: Range<usize>, lookup: Lookup) -> (Identified, usize) {
+        if self.cache.is_none() {
+            return self.parse(series);
         }
         let labels_end = series.start + guess_label_bytes(&self.body[series.clone()]);
-        let key = self.keys.key(series.start..labels_end);
-        match key.and_then(|key| cache.guess(key)) {
-            Some(identity) => (self.on_cached(identity), labels_end),
-            None => self.find_or_parse(series, labels_end, key),
+        if lookup == Lookup::Due
+            && let Some(cached) = self.look_up(series.clone(), labels_end)
+        {
+            self.edits.iter_mut().for_each(|it| self.keys.push_cuts(series.start, &cached, it));
+            return (
+                Identified { identity: cached.identity, replica: self.expected_replica },
+                labels_end,
+            );
         }
+        self.parse_and_add(series, labels_end)
     }
 
-    /// Handles a cache hit: records the edits that cut the series' replica labels.
+    /// Identifies a series by the cache alone, and records all its edits. `length` is the place of its
+    /// length prefix. After `None`, the series needs [`Identifier::identify`] with [`Lookup::Missed`].
     #[inline(always)]
-    fn on_cached(&mut self, identity: Identity) -> Identified {
-        if let Some(edits) = &mut self.edits {
-            self.keys.left_out().for_each(|cut| edits.push(cut));
+    pub fn identify_cached(
+        &mut self,
+        (length, series): (Range<usize>, Range<usize>),
+        labels_end: usize,
+    ) -> Option<Identified> {
+        let cached = self.look_up(series.clone(), labels_end)?;
+        if let (Some(edits), cut_bytes @ 1..) = (&mut self.edits, self.keys.cut_bytes()) {
+            edits.push(Edit::length(length, series.len() - cut_bytes));
+            self.keys.push_cuts(series.start, &cached, edits);
         }
-        Identified { identity, replica: self.expected_replica }
+        Some(Identified { identity: cached.identity, replica: self.expected_replica })
     }
 
-    /// Looks a series up in the cache after its guess has failed, and parses the labels on a miss.
-    #[inline(never)]
-    fn find_or_parse(
-        &mut self,
-        series: Range<usize>,
-        labels_end: usize,
-        key: Option<LabelSetKey>,
-    ) -> (Identified, usize) {
-        let found = key.and_then(|key| self.cache.as_mut()?.find(key));
-        let identified = match found {
-            Some(identity) => (self.on_cached(identity), labels_end),
-            None => self.parse_and_add(series.clone(), labels_end, key),
+    /// Must be called once for each series, in their order.
+    #[inline(always)]
+    fn look_up(&mut self, series: Range<usize>, labels_end: usize) -> Option<Cached> {
+        let (key, found) = match self.ahead.pop() {
+            Some(ahead) => {
+                self.missed_end = if ahead.1.is_some() { series.end } else { self.missed_end };
+                ahead
+            }
+            None => {
+                self.missed_key = None;
+                let key = self.keys.key(series.start..labels_end)?;
+                (key, self.cache.as_mut()?.guess(key))
+            }
         };
+        found.or_else(|| self.find(series, key))
+    }
+
+    /// Looks a series up in the whole cache, after its guess has failed.
+    #[inline(never)]
+    fn find(&mut self, series: Range<usize>, key: LabelSetKey) -> Option<Cached> {
+        let found = self.cache.as_mut()?.find(key);
+        self.missed_key = Some(key);
         // One wrong guess usually means that the next target begins. Two in a row mean new series,
-        // or a sender that shards differently, so look the following ones up together.
+        // or a sender that has resharded, so look the following ones up together.
         let follows_miss = series.start - self.missed_end <= SERIES_HEAD_BYTES_MAX;
         self.missed_end = series.end;
         if follows_miss && self.ahead.is_empty() {
             self.look_ahead(series.end);
         }
-        identified
+        found
     }
 
-    /// Parses a series and adds it to the cache. `missed` is the key that was not found.
-    fn parse_and_add(
-        &mut self,
-        series: Range<usize>,
-        labels_end: usize,
-        missed: Option<LabelSetKey>,
-    ) -> (Identified, usize) {
+    /// Parses a series that the cache has lacked, and adds it.
+    #[inline(never)]
+    fn parse_and_add(&mut self, series: Range<usize>, labels_end: usize) -> (Identified, usize) {
         let first_edit = self.edit_count();
-        let (identified, end_offset) = self.parse(series.clone());
-        let cuts = self.edits.as_ref().map_or(&[][..], |it| &it[first_edit..]);
-        if cuts.len() > REPLICA_LABELS_MAX {
-            return (identified, end_offset);
+        let parsed @ (Identified { identity, replica }, end_offset) = self.parse(series.clone());
+        let edits = self.edits.as_ref().map_or(&[][..], |it| &it[first_edit..]);
+        let Some(was_expected) = self.keys.expect(edits) else { return parsed };
+        self.expected_replica = replica;
+        let mut key = self.missed_key.take();
+        if !was_expected {
+            self.ahead.clear();
+            key = self.keys.key(series.start..labels_end);
         }
-        let was_expected = self.keys.expect(cuts);
-        self.expected_replica = identified.replica;
-        let key = if was_expected { missed } else { self.keys.key(series.start..labels_end) };
-        // Cache the key only if it covers exactly these labels: the bytes of a replica label may
-        // also occur inside a value.
         if let Some((key, cache)) = key.zip(self.cache.as_mut())
             && end_offset == labels_end
-            && self.keys.left_out().eq(cuts.iter().copied())
             && (was_expected || cache.find(key).is_none())
         {
-            cache.add(key, identified.identity);
+            // Labels that have a key are shorter than 64 KiB.
+            let offset = |edit: &Edit| (edit.place().start - series.start) as u16;
+            let cuts = std::array::from_fn(|it| edits.get(it).map_or(0, offset));
+            cache.add(key, Cached { identity, cuts });
         }
-        (identified, end_offset)
+        parsed
     }
 
     /// Looks up the next series, starting at offset `from`.
     fn look_ahead(&mut self, from: usize) {
         let Some(cache) = &mut self.cache else { return };
-        let (mut keys, mut fields) =
-            ([LabelSetKey::default(); PREFETCHED_MAX], Fields::of(&self.body[from..]));
-        self.cuts_ahead.clear();
-        self.replica_ahead = self.expected_replica;
-        while self.ahead.len() < PREFETCHED_MAX
+        let (mut keys, mut fields, mut count) =
+            ([LabelSetKey::default(); PREFETCHED_MAX], Fields::of(&self.body[from..]), 0);
+        while count < PREFETCHED_MAX
             && let Some(Ok((number, FieldValue::Bytes(series)))) = fields.next()
             && number == self.protocol.series_field()
+            && let start = self.body.len() - fields.rest().len() - series.len()
+            && let Some(key) = self.keys.key(start..start + guess_label_bytes(series))
         {
-            let start = self.body.len() - fields.rest().len() - series.len();
-            let (labels, first_cut) =
-                (start..start + guess_label_bytes(series), self.cuts_ahead.len());
-            let Some(key) = self.keys.key(labels.clone()) else { break };
-            keys[self.ahead.len()] = key;
-            self.keys.left_out().for_each(|cut| self.cuts_ahead.push(cut));
-            self.ahead.push(SeriesAhead {
-                labels,
-                identity: None,
-                cuts: first_cut..self.cuts_ahead.len(),
-            });
+            (keys[count], count) = (key, count + 1);
         }
-        self.ahead
-            .iter_mut()
-            .zip(cache.find_most(&keys))
-            .for_each(|(series, found)| series.identity = found);
-        self.ahead.reverse();
+        self.ahead.extend(keys.into_iter().zip(cache.find_most(&keys)).take(count).rev());
     }
 
     #[inline(always)]

@@ -4,16 +4,16 @@
 //! a [`LabelCache`] returns the result of an earlier parse. A hit proves that the bytes are
 //! complete labels, so their end can be guessed from the end of the series.
 //!
-//! Replica labels are left out of the hash, so that the replicas of a group share cache entries.
-//! They must have the same bytes as in the previous series, or else the series is parsed.
+//! The hash includes the replica labels, so each replica has entries of its own, in the order of its
+//! own shards. Sharing them would save 40 bytes a series, but each look-up would have to search for
+//! the label first. An entry tells where the replica labels are. The key is seeded with those of the
+//! last parsed series, so a hit also proves that they are the same.
 //!
 //! Version 2 renumbers its symbols in each request, so nothing can be cached across requests. But
 //! within a request nine labels in ten are repeats, and `KnownPairs` finds each of those by the
 //! bytes of its two references.
 
 use std::ops::Range;
-
-use memchr::memmem::Finder;
 
 use super::edits::Edit;
 pub use super::series::Identity;
@@ -22,98 +22,92 @@ use super::series::{LabelSum, SeriesHasher, TextHash};
 /// Number of series that are prefetched together when they don't arrive in the last scrape's order.
 pub const PREFETCHED_MAX: usize = 32;
 
-/// A series with more replica labels than this is not cached. No sender has so many, and tracking
-/// each takes 300 bytes.
-pub(super) const REPLICA_LABELS_MAX: usize = 4;
-
-/// Only this many bytes of a replica label are searched for, because `memmem` is slower with a
-/// longer needle.
-const SEARCHED_BYTES_MAX: usize = 32;
+/// A series with more replica labels than this is not cached. Nearly all senders have one.
+const REPLICA_LABELS_MAX: usize = 2;
 
 /// Keyed hash of the bytes of a series' labels, and of the settings that they are read with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LabelSetKey(pub u128);
 
+/// The result of parsing a series' labels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cached {
+    pub identity: Identity,
+    /// The offset of each replica label in the series.
+    pub cuts: [u16; REPLICA_LABELS_MAX],
+}
+
 /// Remembers identities. It may forget any, but must never return that of another key.
 pub trait LabelCache {
     /// Checks only the entry that the order of an earlier scrape predicts.
-    fn guess(&mut self, key: LabelSetKey) -> Option<Identity>;
+    fn guess(&mut self, key: LabelSetKey) -> Option<Cached>;
 
     /// Looks a key up in the whole cache.
-    fn find(&mut self, key: LabelSetKey) -> Option<Identity>;
+    fn find(&mut self, key: LabelSetKey) -> Option<Cached>;
 
     /// Looks several keys up at once. It may overlook some that [`LabelCache::find`] would find.
     fn find_most(
         &mut self,
         keys: &[LabelSetKey; PREFETCHED_MAX],
-    ) -> [Option<Identity>; PREFETCHED_MAX];
+    ) -> [Option<Cached>; PREFETCHED_MAX];
 
-    fn add(&mut self, key: LabelSetKey, identity: Identity);
+    fn add(&mut self, key: LabelSetKey, cached: Cached);
 }
 
 /// Computes the keys of the series in one message.
 pub(super) struct LabelSetKeys<'r, 'b> {
     message: &'b [u8],
     hasher: &'r SeriesHasher,
-    /// Hash of the replica label names and the aliases, which seeds every key.
+    /// Hash of the replica label names and the aliases.
     settings: TextHash,
-    /// The replica labels of the last series that was parsed.
-    replica_labels: Vec<ReplicaLabel<'b>>,
-}
-
-/// A replica label that is expected in the next series, and is left out of its cache key.
-struct ReplicaLabel<'b> {
-    /// The label's encoded protobuf field, including tag and length.
-    field: &'b [u8],
-    /// Searches for the first bytes of the field.
-    finder: Finder<'b>,
-    /// The field's offset in the last series, and its distance from the end of the labels.
-    at: usize,
-    from_end: usize,
+    /// The replica labels of the last series that was parsed, as encoded fields. Unused ones are empty.
+    expected: [&'b [u8]; REPLICA_LABELS_MAX],
+    /// Hash of `settings` and `expected`.
+    seed: TextHash,
 }
 
 impl<'r, 'b> LabelSetKeys<'r, 'b> {
     pub fn new(message: &'b [u8], hasher: &'r SeriesHasher, settings: TextHash) -> Self {
-        LabelSetKeys { message, hasher, settings, replica_labels: Vec::new() }
+        LabelSetKeys { message, hasher, settings, expected: [&[]; _], seed: settings }
     }
 
-    /// Returns the key of the labels in this range, or `None` if they lack an expected replica
-    /// label or are very long.
+    /// Returns the key of the labels in this range, or `None` if they are very long.
     #[inline(always)]
-    pub fn key(&mut self, Range { start, end }: Range<usize>) -> Option<LabelSetKey> {
-        let (mut from, mut hash) = (start, self.settings);
-        for label in &mut self.replica_labels {
-            let (rest, field) = (&self.message[from..end], label.field);
-            let is_there = |at: &usize| rest[*at..].starts_with(field);
-            let same_place = rest.len().checked_sub(label.from_end).filter(is_there);
-            let offset = same_place.or_else(|| label.finder.find(rest).filter(is_there))?;
-            hash = self.hasher.chain(hash, &self.message[from..], offset)?;
-            (label.at, label.from_end) = (from + offset, rest.len() - offset);
-            from += offset + field.len();
+    pub fn key(&self, labels: Range<usize>) -> Option<LabelSetKey> {
+        let hash = self.hasher.chain(self.seed, &self.message[labels.start..], labels.len())?;
+        Some(LabelSetKey(hash.bits()))
+    }
+
+    /// Returns the number of bytes that the expected replica labels take.
+    #[inline(always)]
+    pub fn cut_bytes(&self) -> usize {
+        self.expected.iter().map(|it| it.len()).sum()
+    }
+
+    /// Adds the edits that cut the replica labels of a cached series, which begins at `start`.
+    #[inline(always)]
+    pub fn push_cuts(&self, start: usize, cached: &Cached, edits: &mut Vec<Edit>) {
+        for (field, offset) in self.expected.iter().zip(cached.cuts) {
+            if !field.is_empty() {
+                let at = start + usize::from(offset);
+                edits.push(Edit::cut(at..at + field.len()));
+            }
         }
-        Some(LabelSetKey(self.hasher.chain(hash, &self.message[from..], end - from)?.bits()))
     }
 
-    /// Returns the places of the replica labels that the last [`LabelSetKeys::key`] has left out.
-    #[inline(always)]
-    pub fn left_out(&self) -> impl Iterator<Item = Edit> {
-        self.replica_labels.iter().map(|it| Edit::cut(it.at..it.at + it.field.len()))
-    }
-
-    /// Expects the replica labels at `cuts` in the next series too. Returns whether the same labels
-    /// were already expected.
-    pub fn expect(&mut self, cuts: &[Edit]) -> bool {
-        let message = self.message;
-        let fields = cuts.iter().map(|it| &message[it.place()]);
-        let is_same = fields.clone().eq(self.replica_labels.iter().map(|it| it.field));
+    /// Expects the replica labels at `cuts` in the next series too. Returns whether they were already
+    /// expected, or `None` if they are too many.
+    pub fn expect(&mut self, cuts: &[Edit]) -> Option<bool> {
+        let mut fields = [&[][..]; REPLICA_LABELS_MAX];
+        for (field, cut) in fields.get_mut(..cuts.len())?.iter_mut().zip(cuts) {
+            *field = &self.message[cut.place()];
+        }
+        let is_same = fields == self.expected;
         if !is_same {
-            let label = |field: &'b [u8]| {
-                let finder = Finder::new(&field[..field.len().min(SEARCHED_BYTES_MAX)]);
-                ReplicaLabel { field, finder, at: 0, from_end: 0 }
-            };
-            self.replica_labels = fields.map(label).collect();
+            let hashes = fields[..cuts.len()].iter().map(|it| self.hasher.text(it));
+            (self.expected, self.seed) = (fields, hashes.fold(self.settings, TextHash::then));
         }
-        is_same
+        Some(is_same)
     }
 }
 

@@ -100,14 +100,10 @@ pub(super) fn after_labels(series: &[u8]) -> &[u8] {
 /// sample with a six-byte timestamp, whose value is omitted if it is 0.
 #[inline(always)]
 pub(super) fn guess_label_bytes(series: &[u8]) -> usize {
-    /// Protobuf tag of a sample in a series.
-    const SAMPLE: u8 = 2 << 3 | 2;
-    if let Some((labels, last)) = series.split_last_chunk::<18>() {
-        let has_value = (last[0] == SAMPLE) & (last[1] == 16) & (last[2] == VALUE);
-        let is_zero = (last[9] == SAMPLE) & (last[10] == 7);
-        if (has_value | is_zero) & (last[11] == TIME) {
-            return labels.len() + 9 * usize::from(!has_value);
-        }
+    if let Some((labels, last)) = series.split_last_chunk()
+        && let Some(has_value) = has_usual_value(last)
+    {
+        return labels.len() + 9 * usize::from(!has_value);
     }
     series.len() - after_labels(series).len()
 }
@@ -182,6 +178,29 @@ fn plain_timestamp_ms(message: &[u8]) -> Option<i64> {
     let [VALUE, _, _, _, _, _, _, _, _, TIME, time @ ..] = message else { return None };
     let bytes = Some(time.len()).filter(|bytes| (1..=8).contains(bytes))?;
     varint_of(u64::from_le_bytes(*message.last_chunk()?) >> (64 - 8 * bytes), bytes)
+}
+
+/// Returns the length of the labels, the time and the bits of the value, if a version 1 series ends as
+/// [`guess_label_bytes`] expects. That is only true if the bytes before are complete labels. Whether a
+/// value is 0 can't be predicted, so no branch depends on it.
+#[inline(always)]
+pub(super) fn usual_end(series: &[u8]) -> Option<(usize, i64, u64)> {
+    let (labels, last) = series.split_last_chunk()?;
+    let has_value = has_usual_value(last)?;
+    let time = varint_of(u64::from_le_bytes(*last.last_chunk()?) >> 16, 6)?;
+    let bits = u64::from_le_bytes(*last[3..].first_chunk()?);
+    Some((labels.len() + 9 * usize::from(!has_value), time, bits * u64::from(has_value)))
+}
+
+/// Returns whether the sample at the end of these bytes has a value. `None` if they do not end like a
+/// sample with a six-byte timestamp.
+#[inline(always)]
+fn has_usual_value(last: &[u8; 18]) -> Option<bool> {
+    /// Protobuf tag of a sample in a series.
+    const SAMPLE: u8 = 2 << 3 | 2;
+    let has_value = (last[0] == SAMPLE) & (last[1] == 16) & (last[2] == VALUE);
+    let is_zero = (last[9] == SAMPLE) & (last[10] == 7);
+    ((has_value | is_zero) & (last[11] == TIME)).then_some(has_value)
 }
 
 /// Decodes a varint of `bytes` bytes (at most eight) that was loaded as one little-endian word.

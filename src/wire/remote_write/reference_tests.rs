@@ -105,13 +105,13 @@ fn message_of(all: &[&[(&str, &str)]], value: f64) -> Vec<u8> {
 }
 
 #[test]
-fn replicas_share_the_entries_of_their_series_whatever_the_samples_are() {
+fn each_replica_has_one_entry_for_a_series_whatever_the_samples_are() {
     let (mut cache, labels) = (PlainCache::default(), ReplicaLabels::new(&["replica".into()]));
-    for (replica, value) in [("a", 1.0), ("longer", 0.0)] {
+    for (replica, value, entries) in [("a", 1.0, 3), ("a", 0.0, 3), ("longer", 0.0, 6)] {
         let of = |name, zone| [("__name__", name), ("replica", replica), ("zone", zone)];
         let body = message_of(&[&of("up", "z"), &of("other", "z"), &of("up", "longer")], value);
         check_cached(Protocol::V1, &[&body], &labels, &[], &mut cache);
-        assert_eq!(cache.0.len(), 3);
+        assert_eq!(cache.0.len(), entries);
     }
 }
 

@@ -7,10 +7,10 @@
 use super::edits::Edit;
 use super::error::BodyError;
 pub use super::identity::Alias;
-use super::identity::{Identified, Identifier, Scratch};
+use super::identity::{Identified, Identifier, Lookup, Scratch};
 use super::label_cache::LabelCache;
 use super::labels::{Label, LabelSet, SERIES_LABELS, text_bytes};
-use super::points::{Counts, lone_sample, time_and_value, timestamp_ms};
+use super::points::{Counts, lone_sample, time_and_value, timestamp_ms, usual_end};
 use super::protobuf::{Fields, take_varint};
 use super::protocol::STALE_MARKER;
 use super::protocol::{Point, Protocol};
@@ -212,8 +212,16 @@ struct RequestParser<'r, 'b> {
 
 impl<'b> RequestParser<'_, 'b> {
     fn read(&mut self, example_phase: u32) -> Result<(), BodyError> {
-        let (mut fields, mut examples) = (Fields::of(self.message), None);
-        while let Some(field) = fields.next_with_bytes() {
+        let (mut fields, mut examples) = (Fields::of(self.message), None::<ExampleSpacing>);
+        loop {
+            let mut lookup = Lookup::Due;
+            if let Some(examples) = examples.as_ref().filter(|_| self.identifier.has_cache()) {
+                let [mut at, until] =
+                    [fields.rest().len(), examples.next].map(|it| self.message.len() - it);
+                lookup = self.read_cached(&mut at, until)?;
+                fields = Fields::of(&self.message[at..]);
+            }
+            let Some(field) = fields.next_with_bytes() else { return Ok(()) };
             let (number, value, whole) = field?;
             if number != self.protocol.series_field() {
                 self.reading.has_metadata |= self.protocol.is_metadata(number);
@@ -222,7 +230,7 @@ impl<'b> RequestParser<'_, 'b> {
             let (series, place, behind) =
                 (value.bytes()?, self.reading.samples.len(), fields.rest().len());
             let (end, first_edit) = (self.message.len() - behind, self.identifier.edit_count());
-            self.read_series(series, end)?;
+            self.read_series(series, end, lookup)?;
             if self.identifier.edit_count() > first_edit {
                 let mut behind_tag = whole;
                 take_varint(&mut behind_tag)?;
@@ -238,18 +246,60 @@ impl<'b> RequestParser<'_, 'b> {
                 }
             }
         }
-        Ok(())
+    }
+
+    /// Reads series from offset `at` on, while they end by `until`, are cached, and have one usual
+    /// sample. Returns whether the series at which it has stopped was looked up.
+    #[inline(never)]
+    fn read_cached(&mut self, at: &mut usize, until: usize) -> Result<Lookup, BodyError> {
+        /// Protobuf tag of a series in a version 1 request.
+        const SERIES: u8 = 1 << 3 | 2;
+        let message = &self.message[..until];
+        loop {
+            let (start, length) = match message.get(*at..) {
+                Some(&[SERIES, low @ ..0x80, ..]) => (*at + 2, usize::from(low)),
+                Some(&[SERIES, low, high @ ..0x80, ..]) => {
+                    (*at + 3, usize::from(low & 0x7f) | usize::from(high) << 7)
+                }
+                _ => return Ok(Lookup::Due),
+            };
+            let Some(series) = message.get(start..start + length) else { return Ok(Lookup::Due) };
+            let Some((label_bytes, time, bits)) = usual_end(series) else { return Ok(Lookup::Due) };
+            let places = (*at + 1..start, start..start + length);
+            let Some(identified) = self.identifier.identify_cached(places, start + label_bytes)
+            else {
+                return Ok(Lookup::Missed);
+            };
+            self.add_lone_sample(series, &identified, (time, bits))?;
+            *at = start + length;
+        }
     }
 
     /// Adds the samples of one series to the reading. `end` is the series' end offset in the
     /// message.
     #[inline(always)]
-    fn read_series(&mut self, series: &'b [u8], end: usize) -> Result<(), BodyError> {
+    fn read_series(
+        &mut self,
+        series: &'b [u8],
+        end: usize,
+        lookup: Lookup,
+    ) -> Result<(), BodyError> {
         let first_edit = self.identifier.edit_count();
-        let (identified, at) = self.identifier.identify(end - series.len()..end);
-        let Some((time, bits)) = lone_sample(self.protocol, &self.message[at..end]) else {
-            return self.read_rest(series, (identified, first_edit), at..end);
-        };
+        let (identified, at) = self.identifier.identify(end - series.len()..end, lookup);
+        match lone_sample(self.protocol, &self.message[at..end]) {
+            Some(sample) => self.add_lone_sample(series, &identified, sample),
+            None => self.read_rest(series, (identified, first_edit), at..end),
+        }
+    }
+
+    /// Adds the only sample of a series, given its time and the bits of its value.
+    #[inline(always)]
+    fn add_lone_sample(
+        &mut self,
+        series: &'b [u8],
+        identified: &Identified,
+        (time, bits): (i64, u64),
+    ) -> Result<(), BodyError> {
         self.spend(size_of::<Sample>())?;
         let Identity { series: id, target, role } = identified.identity;
         let kind = kind_of(Point::Sample, bits, role);
@@ -262,7 +312,7 @@ impl<'b> RequestParser<'_, 'b> {
             role,
             value: RoughValue::of_bits(bits),
         });
-        self.on_identified(series, &identified)?;
+        self.on_identified(series, identified)?;
         match role {
             Role::Alert => self.add_alert(series, id)?,
             Role::Up => self.note_up(self.reading.samples.len() - 1),

@@ -230,25 +230,29 @@ fn decode_usual(
     mut read: usize,
     mut written: usize,
 ) -> (usize, usize) {
-    let ends = elements.len().checked_sub(1 + MOVE_BYTES).zip(out.len().checked_sub(MOVE_BYTES));
-    let Some((read_max, written_max)) = ends else { return (read, written) };
+    if elements.len() < 1 + MOVE_BYTES || out.len() < MOVE_BYTES {
+        return (read, written);
+    }
+    // Each range is compared with one of these, in the very form that lets the compiler drop the
+    // checks of its bounds.
+    let (read_max, written_max) = (elements.len() - 1 - MOVE_BYTES, out.len() - MOVE_BYTES);
     while read <= read_max && written <= written_max {
-        let (tag, behind) = (elements[read], &elements[read + 1..][..MOVE_BYTES]);
-        let (element, is_literal) = (ELEMENTS[usize::from(tag)], tag & 3 == LITERAL);
-        let low = u16::from_le_bytes([behind[0], behind[1]]) & element.offset_mask;
+        let [tag, literal @ ..]: &[u8; 1 + MOVE_BYTES] =
+            elements[read..read + 1 + MOVE_BYTES].try_into().expect("the range is so long");
+        let tag = usize::from(*tag);
+        let (element, is_literal) = (ELEMENTS[tag], tag & 3 == usize::from(LITERAL));
+        let low = u16::from_le_bytes([literal[0], literal[1]]) & element.offset_mask;
         let (offset, length) = (usize::from(element.offset | low), element.length as usize);
-        if offset < length || offset > written {
+        // An offset before the start wraps around, and so is beyond the end.
+        let from = written.wrapping_sub(offset);
+        if offset < length || from > written_max {
             break;
         }
-        let (Some(literal), Some(copied)) =
-            (behind.first_chunk(), out[written - offset..].first_chunk())
-        else {
-            break;
-        };
+        let copied = out[from..from + MOVE_BYTES].try_into().expect("the range is so long");
         let moved: [u8; MOVE_BYTES] = *select_unpredictable(is_literal, literal, copied);
-        out[written..][..MOVE_BYTES].copy_from_slice(&moved);
+        out[written..written + MOVE_BYTES].copy_from_slice(&moved);
         written += length;
-        read += usize::from(select_unpredictable(is_literal, (tag >> 2) + 2, (tag & 3) + 1));
+        read += 1 + select_unpredictable(is_literal, (tag >> 2) + 1, tag & 3);
     }
     (read, written)
 }
