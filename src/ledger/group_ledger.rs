@@ -21,6 +21,7 @@ mod invariants;
 mod losses;
 mod overtaking;
 mod rate_limit;
+mod steps;
 pub mod transfer;
 
 use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};

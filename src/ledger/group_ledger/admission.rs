@@ -58,6 +58,24 @@ enum Checked {
     Held,
 }
 
+/// The variants of [`Admission`] that refuse a request.
+#[derive(Clone, Copy)]
+pub(super) enum Refused {
+    Behind,
+    Ahead,
+    Full,
+}
+
+impl From<Refused> for Admission {
+    fn from(refused: Refused) -> Admission {
+        match refused {
+            Refused::Behind => Admission::Behind,
+            Refused::Ahead => Admission::Ahead,
+            Refused::Full => Admission::Full,
+        }
+    }
+}
+
 impl GroupLedger {
     /// Returns the refusal of a request, or the obstacles that it is accepted in spite of.
     pub(super) fn admit(
@@ -66,7 +84,7 @@ impl GroupLedger {
         samples: &[Sample],
         Push { position, .. }: Push,
         now: Millis,
-    ) -> Result<Obstacles, Admission> {
+    ) -> Result<Obstacles, Refused> {
         if self.is_leading_source(source) && self.is_behind_limit(source, samples, now) {
             let own = &mut self.sources[source];
             if own.flow.current(now).is_none() {
@@ -74,7 +92,7 @@ impl GroupLedger {
                 self.held.set_ready_where(|it| it.source == source);
             }
             own.flow.on_refused(Hindrance::Refused(own.id), now);
-            return Err(Admission::Behind);
+            return Err(Refused::Behind);
         }
         let oldest = self.held.oldest_position();
         let may_be_ahead = oldest.saturating_add(self.waits().window_ms()) < position;
@@ -96,7 +114,7 @@ impl GroupLedger {
                 && met.own_samples > half
                 && !self.is_needed(source, position, met.overtaken_samples > half, now);
             let refusal = self.standby_refusal(source, met, (position, may_be_ahead), now);
-            return refusal.or(piles_up.then_some(Admission::Behind)).map_or(Ok(met), Err);
+            return refusal.or(piles_up.then_some(Refused::Behind)).map_or(Ok(met), Err);
         }
         let Some(hindrance) = self.hindrance(source, met, now) else {
             self.sources[source].flow.on_admitted(now);
@@ -109,9 +127,9 @@ impl GroupLedger {
             self.held.set_ready_where(|it| it.source == source);
         }
         Err(match hindrance {
-            Hindrance::Gap => Admission::Ahead,
-            Hindrance::Refused(_) => Admission::Behind,
-            Hindrance::Memory => Admission::Full,
+            Hindrance::Gap => Refused::Ahead,
+            Hindrance::Refused(_) => Refused::Behind,
+            Hindrance::Memory => Refused::Full,
         })
     }
 
@@ -154,18 +172,18 @@ impl GroupLedger {
         met: Obstacles,
         (position, may_be_ahead): (i64, bool),
         now: Millis,
-    ) -> Option<Admission> {
+    ) -> Option<Refused> {
         // A source that returns during an outage may find no held samples in its own series.
         let is_down =
             self.refused > 0 && self.outage.failing_for(now) >= Some(self.settings.hold_window);
         if met.is_window_ahead || may_be_ahead && is_down {
-            return Some(Admission::Ahead);
+            return Some(Refused::Ahead);
         }
         let lacks_room = self.room >= Room::Short
             && (self.role == LedgerRole::Follows
                 || self.would_hold(source, position, met, now)
                 || self.would_overtake(source, met));
-        lacks_room.then_some(Admission::Full)
+        lacks_room.then_some(Refused::Full)
     }
 
     /// Returns whether a standby's samples would be sent without a table entry, and ahead of the promoted

@@ -8,6 +8,7 @@
 //! a request, and whoever changes those in a pass clears it. Debug builds check each hit.
 
 use super::GroupLedger;
+use super::steps::StepNumber;
 use crate::ledger::rule::Next;
 use crate::ledger::state::held::HeldSample;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
@@ -17,9 +18,13 @@ use crate::ledger::state::series::{Series, Stored};
 /// than to decide about.
 const CHAIN_MAX: usize = 18;
 
-/// The last decision about a series' first held sample, and the last about a later one.
 #[derive(Default)]
-pub(super) struct DecisionCache([Entry; 2]);
+pub(super) struct DecisionCache {
+    /// The last decision about a series' first held sample, and the last about a later one.
+    last: [Entry; 2],
+    /// The fast path's decision for each [step](super::steps), by its number.
+    of_steps: Vec<Option<Next>>,
+}
 
 #[derive(Default)]
 struct Entry {
@@ -46,7 +51,29 @@ struct Question {
 
 impl DecisionCache {
     pub fn clear(&mut self) {
-        self.0.iter_mut().for_each(|it| it.decision = None);
+        self.last.iter_mut().for_each(|it| it.decision = None);
+        self.of_steps.clear();
+    }
+
+    /// Returns the result of `decide`, or what that was for another sample of the same step.
+    #[inline(always)]
+    pub fn decide_for_step(
+        &mut self,
+        step: Option<StepNumber>,
+        link: Link,
+        decide: impl Fn() -> Option<Next>,
+    ) -> Option<Next> {
+        let number = step.map(|it| usize::from(it.0));
+        if let Some(known) = number.and_then(|it| *self.of_steps.get(it)?) {
+            debug_assert_eq!(Some(known.about(link)), decide(), "a step has one decision");
+            return Some(known.about(link));
+        }
+        let next = decide();
+        if let Some(number) = number {
+            self.of_steps.resize(self.of_steps.len().max(number + 1), None);
+            self.of_steps[number] = next;
+        }
+        next
     }
 
     /// Returns the result of `decide`, or what that was for a series in the same state.
@@ -71,7 +98,7 @@ impl DecisionCache {
             is_per_replica: ledger.counters.is_per_replica(index),
             has_refused: ledger.refused > 0,
         };
-        let entry = &mut self.0[usize::from(first != series.held)];
+        let entry = &mut self.last[usize::from(first != series.held)];
         if let Some(next) = entry.find(ledger, series, first, question) {
             debug_assert_eq!(next, decide(), "the cache knows all inputs of a decision");
             return next;

@@ -1,6 +1,7 @@
 //! Builds batches of the samples that may be sent, and handles the endpoints' responses.
 
 use super::decision_cache::DecisionCache;
+use super::steps::StepNumber;
 use super::{Answer, Batch, GroupLedger, LimitKind, Push, minute_of};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
@@ -21,9 +22,9 @@ const POLLED_WORK_MAX: u64 = 10_000;
 
 /// Why a request is examined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trigger {
-    /// Its source gets the response to the batch.
-    Arrival,
+pub(super) enum Trigger<'s> {
+    /// Its source gets the response to the batch. Its samples have just taken these steps.
+    Arrival(&'s [StepNumber]),
     Poll,
 }
 
@@ -80,7 +81,7 @@ impl GroupLedger {
         &mut self,
         index: RequestIndex,
         mut places: Vec<u32>,
-        trigger: Trigger,
+        trigger: Trigger<'_>,
         now: Millis,
     ) -> Option<Batch> {
         if self.role == LedgerRole::Follows {
@@ -94,15 +95,23 @@ impl GroupLedger {
         // A small sender's backlog has many rounds of a few series per request: visit each once.
         let (mut seen, mut with_late) = (Vec::new(), Vec::new());
         let cache = &mut DecisionCache::default();
+        let steps = if let Trigger::Arrival(steps) = trigger { steps } else { &[] };
         for link in (0..count as u32).map(|place| Link { request: index, place }) {
             let HeldSample { state, series, .. } = self.held[link];
+            let step = steps.get(link.place as usize).copied().filter(|it| *it != StepNumber::NONE);
+            // Its step has found it covered, and alone in its series.
+            if state == State::Settled && step.is_some() {
+                continue;
+            }
             // Also visit the series of settled samples: another source's held sample may have been
             // waiting for them to arrive.
             if state != State::InFlight
                 && series != SeriesIndex::NONE
                 && self.table[series].held != Link::NONE
                 && !fast_path.is_some_and(|fast_path| {
-                    self.advance_on_fast_path(fast_path, link, &mut places, now)
+                    let decide = || self.next_on_fast_path(fast_path, link, now);
+                    let next = cache.decide_for_step(step, link, decide);
+                    self.advance_on_fast_path(next, link, &mut places)
                 })
                 && self.table[series].flight.mark_visited()
             {

@@ -161,26 +161,37 @@ impl GroupLedger {
         is_covered == Some(false)
     }
 
-    /// Fast path of `advance`, for a sample that
-    /// [`next_on_fast_path`](crate::ledger::rule::Rule::next_on_fast_path) can decide.
+    /// Returns the decision about a sample, if
+    /// [`next_on_fast_path`](crate::ledger::rule::Rule::next_on_fast_path) can make it.
+    #[inline(always)]
+    pub(super) fn next_on_fast_path(
+        &self,
+        fast_path: FastPath,
+        link: Link,
+        now: Millis,
+    ) -> Option<Next> {
+        let index = self.held[link].series;
+        let series = Some(&self.table[index]).filter(|it| it.flight == SendState::IDLE)?;
+        self.rule(index, series.stored()).next_on_fast_path(link, fast_path, now)
+    }
+
+    /// Fast path of `advance`, for the result of [`GroupLedger::next_on_fast_path`].
     #[inline(always)]
     pub(super) fn advance_on_fast_path(
         &mut self,
-        fast_path: FastPath,
+        next: Option<Next>,
         link: Link,
         places: &mut Vec<u32>,
-        now: Millis,
     ) -> bool {
-        let index = self.held[link].series;
-        let series = &self.table[index];
-        if series.flight != SendState::IDLE {
-            return false;
-        }
-        match self.rule(index, series.stored()).next_on_fast_path(link, fast_path, now) {
+        match next {
             Some(Next::Goes(_, interval, _)) => {
-                self.held[series.held].is_passed_over |= series.held != link;
-                self.table[index].flight.set_in_flight();
-                (self.held[link].state, self.held[link].interval) = (State::InFlight, interval);
+                let own = &mut self.held[link];
+                (own.state, own.interval) = (State::InFlight, interval);
+                let series = &mut self.table[own.series];
+                series.flight.set_in_flight();
+                if series.held != link {
+                    self.held[series.held].is_passed_over = true;
+                }
                 places.push(link.place);
             }
             Some(Next::Waits { awaited, due, .. }) => {

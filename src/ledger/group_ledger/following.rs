@@ -3,7 +3,7 @@
 //! The other process's held requests arrive through [`GroupLedger::on_acknowledged`]. Once this
 //! process leads, it sends whatever these inputs have not covered.
 
-use super::intake::ArrivalRoute;
+use super::intake::{ArrivalRoute, Linked};
 use super::{GroupLedger, time_of};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
@@ -45,7 +45,7 @@ impl GroupLedger {
         unless_held: Custody,
         now: Millis,
     ) -> RequestId {
-        let (request, _, mut series) =
+        let Linked { request, unusual: mut series, .. } =
             self.link_request(self.slot(source), samples, (None, ArrivalRoute::Sent), now);
         if self.held[request].custody != Custody::Ledger {
             self.held[request].custody = unless_held;

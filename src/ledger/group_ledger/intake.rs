@@ -3,6 +3,7 @@
 use super::admission::Obstacles;
 use super::dispatch::Trigger;
 use super::fast_path::ScrapeCache;
+use super::steps::{StepNumber, Steps};
 use super::{
     Admission, Batch, CLOCK_AHEAD_TOLERANCE_MS, GroupLedger, Orphan, Push, Room, minute_of,
     own_interval, time_of,
@@ -45,6 +46,18 @@ struct FoundSamples {
     has_repeats: bool,
 }
 
+/// A request whose samples are linked into their series.
+pub(super) struct Linked {
+    /// It is pinned.
+    pub request: RequestIndex,
+    /// The indices of the samples whose series did not fit in the table.
+    untracked: Vec<u32>,
+    /// The series that may now hold covered samples.
+    pub unusual: Vec<SeriesIndex>,
+    /// The step of each sample whose series is in a usual state.
+    steps: Vec<StepNumber>,
+}
+
 /// How a request reached the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ArrivalRoute {
@@ -68,7 +81,7 @@ impl GroupLedger {
                 self.sources[source].scraped.on_push(fingerprint.oldest, tail, now);
                 self.sources[source].backlog.on_told_to_retry(self.present);
                 self.count_refused_overlap(source, samples, now);
-                return refusal;
+                return refusal.into();
             }
             Some((_, Ok(met))) => Some(met),
             None => None,
@@ -186,14 +199,15 @@ impl GroupLedger {
         met: Option<Obstacles>,
         now: Millis,
     ) -> Admission {
-        let (index, untracked, unusual) = self.link_request(source, samples, (push, via), now);
+        let Linked { request: index, untracked, unusual, steps } =
+            self.link_request(source, samples, (push, via), now);
         unusual.into_iter().for_each(|series| self.drop_covered(series, now));
         let batch = match self.is_stuck_standby(source, push) && untracked.is_empty() {
             true => {
                 self.held.set_ready(index);
                 None
             }
-            false => self.batch_of(index, untracked, Trigger::Arrival, now),
+            false => self.batch_of(index, untracked, Trigger::Arrival(&steps), now),
         };
         let batch = batch.map(|batch| Batch { forwarded: push, ..batch });
         if let Some(Push { fingerprint, .. }) = push.filter(|_| batch.is_some()) {
@@ -222,7 +236,7 @@ impl GroupLedger {
 
     /// Adds a request that another process has held, without updating its source's progress.
     pub fn on_inherited(&mut self, source: SourceId, samples: &[Sample], now: Millis) -> RequestId {
-        let (index, _, unusual) =
+        let Linked { request: index, unusual, .. } =
             self.link_request(self.slot(source), samples, (None, ArrivalRoute::Held), now);
         unusual.into_iter().for_each(|series| self.drop_covered(series, now));
         self.send_later(index)
@@ -235,7 +249,7 @@ impl GroupLedger {
         samples: &[Sample],
         now: Millis,
     ) -> RequestId {
-        let (index, ..) =
+        let Linked { request: index, .. } =
             self.link_request(self.slot(source), samples, (None, ArrivalRoute::Sent), now);
         (self.held[index].is_own, self.held[index].custody) = (true, Custody::Ledger);
         self.send_later(index)
@@ -264,16 +278,14 @@ impl GroupLedger {
         request
     }
 
-    /// Links a request's samples into their series. Returns the pinned request, the indices of
-    /// samples whose series did not fit in the table, and the series that may now hold covered
-    /// samples.
+    /// Links a request's samples into their series.
     pub(super) fn link_request(
         &mut self,
         source: Slot,
         samples: &[Sample],
         (push, via): (Option<Push>, ArrivalRoute),
         now: Millis,
-    ) -> (RequestIndex, Vec<u32>, Vec<SeriesIndex>) {
+    ) -> Linked {
         // A sample that has to be held needs an entry. What a leader has sent does not, or its follower would have no bound.
         let may_grow = self.room < Room::Full
             || match via {
@@ -305,28 +317,39 @@ impl GroupLedger {
             (ScrapeCache::new(samples.len()), via == ArrivalRoute::Held);
         let may_be_fast = self.settings.uses_fast_path && given_up.is_none();
         let (overlap_count_every, mut scraped) = (overlap_count_every(samples), i64::MAX);
+        let (mut steps, mut numbers) = (Steps::new(), vec![StepNumber::NONE; samples.len()]);
         for link in intake_order(samples).map(|place| Link { request, place }) {
-            let (series, stamp) = (self.held[link].series, self.held.stamp(link));
+            let own @ HeldSample { series, scope, .. } = self.held[link];
             if series == SeriesIndex::NONE {
                 continue;
             }
-            self.table[series].flight.clear_visited();
-            self.table[series].minute = minute;
+            let (entry, stamp) = (&mut self.table[series], Stamp::new(own.time, source, own.kind));
+            entry.flight.clear_visited();
+            entry.minute = minute;
             let Sample { role, kind, value, .. } = samples[link.place as usize];
             if role == Role::Counter
                 && kind == Kind::Value
-                && self.counters.on_value((series, &self.table[series]), stamp, value)
+                && self.counters.on_value((series, entry), stamp, value)
             {
                 self.own_counter = Some(link.place);
             }
             // A timestamp in the future would hide the current scrapes.
-            let (scope, is_present) =
-                (self.held[link].scope, stamp.time() <= self.present + CLOCK_AHEAD_TOLERANCE_MS);
-            let before = (may_be_fast && is_present && role != Role::Up)
-                .then(|| self.record_on_fast_path(link, may_span_gap, &mut cache));
-            if let Some(before) = before.flatten() {
-                if !self.link_on_fast_path(link, before, fast_path, has_repeats) {
-                    unusual.push(series);
+            let is_present = stamp.time() <= self.present + CLOCK_AHEAD_TOLERANCE_MS;
+            let is_fast = may_be_fast && is_present && role != Role::Up && own.kind == Kind::Value;
+            let case = if is_fast && !has_repeats { self.case_of(&own, cache.ups) } else { None };
+            let mut step = case.as_ref().and_then(|it| self.repeat_step(&steps, it, (link, stamp)));
+            if step.is_none()
+                && is_fast
+                && let Some(before) = self.record_on_fast_path(link, may_span_gap, &mut cache)
+            {
+                let is_usual = self.link_on_fast_path(link, before, fast_path, has_repeats);
+                let number = case.map(|it| self.keep_step(&mut steps, it, (link, is_usual)));
+                step = Some((number.unwrap_or(StepNumber::NONE), is_usual));
+            }
+            if let Some((number, is_usual)) = step {
+                match is_usual {
+                    true => numbers[link.place as usize] = number,
+                    false => unusual.push(series),
                 }
             } else {
                 let timing = match role {
@@ -364,7 +387,7 @@ impl GroupLedger {
             self.note_scraped(request, push, Some(scraped).filter(|it| *it < i64::MAX), now);
         }
         self.sources[source].overlap.iter_mut().for_each(|overlap| overlap.has_taken = true);
-        (request, untracked, unusual)
+        Linked { request, untracked, unusual, steps: numbers }
     }
 
     /// Looks up the series of a request's samples, and marks each as visited.

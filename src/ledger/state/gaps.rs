@@ -97,6 +97,13 @@ impl Gaps {
             .then_some(([begin, end], kind))
     }
 
+    /// Returns whether a gap of the series ends at this time or later.
+    #[inline(always)]
+    pub fn has_any_after(&self, series: SeriesIndex, time: i64) -> bool {
+        !self.begins.is_empty()
+            && self.begins.range((series, time)..=(series, i64::MAX)).next().is_some()
+    }
+
     /// Records the time before a series' first stored sample as a gap, unless already recorded.
     pub fn open_initial_gap(
         &mut self,

@@ -105,6 +105,30 @@ pub struct Series {
     pub flight: SendState,
 }
 
+/// All of a series but its key, its minute and its held samples, in words that are quick to compare.
+#[derive(Clone, Copy, Eq)]
+pub struct History([u64; 3 + SENDERS_MAX]);
+
+impl PartialEq for History {
+    /// Has no branch, and calls no `memcmp`.
+    #[inline(always)]
+    fn eq(&self, other: &History) -> bool {
+        self.0.iter().zip(other.0).fold(0, |all, (one, other)| all | one ^ other) == 0
+    }
+}
+
+impl History {
+    /// Mixes the stored sample and the interval estimate, for a hash.
+    #[inline(always)]
+    pub fn digest(&self) -> u64 {
+        self.0[0].rotate_left(16) ^ self.0[1]
+    }
+}
+
+/// The part of a series that a new sample changes.
+#[derive(Clone, Copy)]
+pub struct Senders([Stamp; SENDERS_MAX], IntervalEstimator);
+
 /// Summarises the states of a series' held samples, to avoid walking their chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendState(u8);
@@ -176,6 +200,28 @@ impl Series {
             past: PackedStoredHistory::default(),
             flight: SendState::IDLE,
         }
+    }
+
+    #[inline(always)]
+    pub fn history(&self) -> History {
+        let ([a, b, c, d, e, f], [one, two, three]) =
+            (self.past.0, self.newest.map(|it| it.0 as u64));
+        let rest = u64::from_le_bytes([a, b, c, d, e, f, self.flight.0, 0]);
+        History([self.stored.0 as u64, self.estimator.0, one, two, three, rest])
+    }
+
+    pub fn senders(&self) -> Senders {
+        Senders(self.newest, self.estimator)
+    }
+
+    #[inline(always)]
+    pub fn set_senders(&mut self, Senders(newest, estimator): Senders) {
+        (self.newest, self.estimator) = (newest, estimator);
+    }
+
+    #[inline(always)]
+    pub fn has_stored_after(&self, time: i64) -> bool {
+        self.stored.time() > time
     }
 
     /// Returns whether two series have the same history.
