@@ -5,4 +5,3 @@ remote_write:
       - {source_labels: [prometheus_replica], regex: pod-0, action: keep}
       - {source_labels: [prometheus_replica], regex: pod-1, action: drop}
       - {source_labels: [prometheus_replica], regex: "|pod-1", action: drop}
-      - {source_labels: [job], regex: '(\pL{100}){100}', action: drop}
