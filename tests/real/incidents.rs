@@ -67,7 +67,7 @@ fn senders_with_an_old_password_are_a_loss_until_it_is_acknowledged() {
         stage.signals.statuses().iter().any(|it| it["losses"][0]["cause"] == "undelivered")
     });
     http::post(stage.proxy.admin().port(), "/-/acknowledge", "").expect("it is acknowledged");
-    stage.signals.explain(&["a sender drops such a request", "HighlanderLosses"]);
+    stage.signals.explain(&[" turned away: ", "HighlanderLosses"]);
     stage.signals.assert_quiet();
 }
 
