@@ -6,7 +6,7 @@
 //! is no second rule for the usual case that could drift from the first.
 //!
 //! Each request would change the times at which its values were last heard. Therefore the evidence
-//! has a coarse clock, and a sender takes the lock for that about once in [`PERIOD`].
+//! has a coarse clock, and a sender takes the lock for that about once in `PERIOD`.
 
 use std::net::IpAddr;
 

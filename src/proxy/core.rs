@@ -79,8 +79,6 @@ pub struct Core {
     /// The timeouts of this core's tasks.
     pub deadlines: Deadlines,
     pub conn_pool: ConnPool,
-    /// The name of the core's thread in log lines.
-    pub name: String,
     pub ledgers: Arc<LedgerRegistry>,
     /// Total number of cores.
     pub cores: usize,
@@ -274,7 +272,6 @@ impl Core {
             clock: self.clock,
             counters: &self.handle.counters,
             log: &self.log,
-            thread_name: &self.name,
             // All nodes are assumed to configure their listeners alike.
             nodes_tls: nodes_tls.filter(|_| listeners_speak_tls()),
             decoded_bytes_max: config.decoded_bytes_max,

@@ -157,7 +157,6 @@ fn new_core(
         tls_faults_logged: RefCell::default(),
         zstd_refused_by: RefCell::default(),
         conn_pool: ConnPool::default(),
-        name: format!("core {}", handle.index),
         body_scratch: RefCell::new(reader),
         side_reader,
         handle,

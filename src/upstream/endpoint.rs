@@ -397,8 +397,6 @@ pub struct SendContext<'o> {
     pub clock: Clock,
     pub counters: &'o Counters,
     pub log: &'o Log,
-    /// Name of the thread in the log.
-    pub thread_name: &'o str,
     /// TLS for connections to other nodes, if they use it.
     pub nodes_tls: Option<&'o ClientTls>,
     /// The largest message that a body may decode to.

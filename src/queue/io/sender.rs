@@ -209,7 +209,6 @@ impl UnstartedSender {
         let name = &setup.endpoint.name;
         let hasher = SeriesHasher::new(setup.seed);
         let state = QueueSenderState {
-            thread_name: format!("queue of '{name}'"),
             endpoints: RefCell::new(Endpoints::new(vec![setup.endpoint.clone()])),
             dispatch: RefCell::new(Dispatch::new(setup.send, setup.seed)),
             failed: RefCell::default(),
@@ -316,7 +315,6 @@ struct QueueSenderState {
     /// The endpoint and `--max-decoded` after each reload.
     changes: Receiver<(Arc<Endpoint>, usize)>,
     stop_time: StopTime,
-    thread_name: String,
     /// Holds only the queue's endpoint, as it is now.
     endpoints: RefCell<Endpoints>,
     /// Decides which record is sent next, and when a failed one is retried.
@@ -529,7 +527,6 @@ impl QueueSenderState {
             log: &self.setup.log,
             // A queue's sender never sends to other nodes.
             nodes_tls: None,
-            thread_name: &self.thread_name,
             decoded_bytes_max: self.decoded_bytes_max.get(),
             sources: &self.setup.sources,
             losses: &self.setup.losses,

@@ -188,7 +188,6 @@ impl Writer {
             clock: self.clock,
             counters: &Counters::with_endpoint_count(1),
             log: &self.log,
-            thread_name: "repair",
             nodes_tls: None,
             decoded_bytes_max: DECODED_BYTES_MAX,
             sources,
