@@ -18,7 +18,8 @@
 //! The simulations compare with senders that write directly. Duty 1 is a law there: a seed that
 //! breaks it fails. Duties 2 to 4 are rates, which are zero only while targets stay as they
 //! are, faults come one at a time, and the standby keeps up.
-//! `tests/simulations/rates.rs` has their ceilings, and `docs/limits.md` the limits.
+//! `tests/simulations/rates.rs` has their ceilings, and `docs/limits.md` the limits. The rarest
+//! cases stand beside their code, under the heading "Limits" of a module.
 //!
 //! # What holds besides
 //!
@@ -38,19 +39,15 @@
 //!
 //! # Glossary
 //!
+//! `docs/glossary.md` explains the terms that users meet, such as source, group, seat, promoted,
+//! standby, endpoint, ledger, round, hold window and hand-over. The code adds these:
+//!
 //! | word | meaning |
 //! |---|---|
-//! | source | one Prometheus replica, however many connections it uses |
-//! | group | sources that send the same data: a tenant and a `highlander_group` |
-//! | promoted, standby | the preferred source, usually that with the highest weight; the others |
-//! | seat | a position for a promoted source. A group gets a further seat, shown as `#2`, for sources that send other series, such as another shard ([`election::seats`]) |
-//! | view | the published state of a seat: which source is promoted, and which node leads |
-//! | hand-over | the time from a failover until the samples held for it have been sent |
-//! | endpoint | a remote write receiver that Highlander sends to |
-//! | ledger | a group's table of the newest stored sample of each series, with the samples that are held |
-//! | round | one scrape interval of a series, which gets one sample |
+//! | view | the published state of a seat ([`election::seats`]): which source is promoted, and which node leads |
 //! | covered, filled, passed, late | fates of a standby's sample: its round is stored; it is stored in a gap; the promoted source lacks its series on purpose; it came after newer ones were stored |
 //! | hole, gap | rounds of one series that the promoted source lacks; rounds in which it was away, and has no `up` |
+//! | window | the span of `--hold-window` |
 //! | low mark | the time before which nothing is held, and no promoted source has anything left to send |
 //! | journal | records of held and sent requests, for a restart (`--hold-dir`) or as *copies* for the next leader |
 

@@ -11,6 +11,14 @@
 //! term, and only for keys that the second range still shows. A range needs a quorum, so no other
 //! member has led between two ranges of one term. Until 3.4.31 and 3.5.13, such a stale member
 //! could also revoke a lease that another member keeps alive; only upgrading etcd fixes that.
+//!
+//! # Limits
+//!
+//! * A node takes or releases only 64 keys for each renewal. If etcd needs a second to list the
+//!   keys, as it may with thousands of groups, each failed attempt pauses the node's groups for
+//!   about a second.
+//! * After a leader has regained its expired lease, a promoted source without an open connection
+//!   counts as lost unless it pushes within 10 s.
 
 use std::collections::{BTreeMap, VecDeque};
 

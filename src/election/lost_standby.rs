@@ -2,6 +2,12 @@
 //!
 //! The number of live sources decides, not their names: an unnamed source that returns from another
 //! address counts as a new source, yet the group has a standby again.
+//!
+//! # Limits
+//!
+//! A process reports only a standby whose loss it has seen. If a leader and a replica die together,
+//! the new leader may never have counted two known sources, and reports nothing. The alert
+//! `HighlanderNoStandby` covers that case.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

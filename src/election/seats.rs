@@ -4,6 +4,12 @@
 //! Each seat is a group of its own, named after its parent: `#2` for the second seat of the unnamed
 //! group. It has its own promoted source, standbys and hand-overs, but shares the leader and the
 //! ledger.
+//!
+//! # Limits
+//!
+//! While the endpoints fail, a new source gets no seat of its own before the promoted source has
+//! delivered a whole round. A restart without `--hold-dir` starts the comparison of their series
+//! again.
 
 use std::collections::HashMap;
 

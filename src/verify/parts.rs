@@ -3,6 +3,14 @@
 //! A Prometheus builds a whole result in memory before it sends the first byte. So a part's series
 //! are counted first, and it is split before it is asked for. Together the parts select each
 //! series exactly once, at any time, so one division serves all windows.
+//!
+//! # Sizes
+//!
+//! Queries run one at a time, each for about half an hour of some 7000 series. A larger selection
+//! is split into ranges of a label that no rule changes: the metric's name, the instance, or else
+//! the label with the most values. A query is also split at an answer of 32 MiB, or at a server's
+//! limit (413 or 422). If no label is left, the query is split by time, and at last the command
+//! exits with 2.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -3,6 +3,11 @@
 //! *Lost* and *forgotten* are two times. Silent sources may return with hours of backlog, and only
 //! their group's ledger knows how much of that is stored. So a silent group stays until its room
 //! is needed.
+//!
+//! # Limits
+//!
+//! With `--group-labels`, a group that has pushed for under 15 s and without `up` is forgotten as
+//! soon as it is silent, and neither the status nor the log reports that.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};

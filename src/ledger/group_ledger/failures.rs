@@ -14,6 +14,13 @@
 //!
 //! Each request has its own pause. A pause of the group would delay requests that the endpoints take.
 //! Only while they take none do the retries [take turns](crate::ledger::state::outage).
+//!
+//! # Limits
+//!
+//! * When the held rest of a request is given up after a 401 or 403, the listed loss does not count
+//!   that rest.
+//! * The ledger retries an `up` = 0 that its sender has dropped after a 429, and can store it
+//!   beside a standby's `up` = 1.
 
 use super::{Answer, GroupLedger, LimitKind, Room};
 use crate::base::time::Millis;

@@ -3,6 +3,16 @@
 //! Such a sample is covered, unless it is *late*: the first to arrive for a round in a gap. A late
 //! sample is sent at once if the endpoints accept out-of-order samples or it is the promoted
 //! source's, and is otherwise counted as lost. See also [`TrackedSince`](super::TrackedSince).
+//!
+//! # Limits
+//!
+//! * A standby's older sample, as in a backfill, is sent only if that standby has stored the series
+//!   and no other source can have filled the round.
+//! * A new ledger can overlook a gap of two scrapes plus 7 s, and the rounds of a source that has
+//!   not yet pushed to it. The ledger assumes that an unknown series is stored up to the old
+//!   leader's newest sample, and 3 s beyond if the promoted source goes on without a gap.
+//! * A leader that knows no interval yet can send the first samples of a series twice when a mirror
+//!   passes it a backlog.
 
 use super::{LedgerRole, Rule};
 use crate::base::out_of_order::OutOfOrder;

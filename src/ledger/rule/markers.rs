@@ -2,6 +2,14 @@
 //!
 //! A marker from a good scrape ends its series on purpose. Any other marker is discarded if another
 //! source continues the series.
+//!
+//! # Limits
+//!
+//! * A series with its own timestamps has no established interval in its first rounds. If a scrape
+//!   fails then, the stale marker can be stored although a standby continues the series.
+//! * A server that was paused makes its next scrape off schedule. If a scrape then fails, its stale
+//!   marker can be stored in place of a sample, and its `up` = 0 beside the standby's 1. The
+//!   simulated world `pauses, failed scrapes` counts both.
 
 use super::rounds::RelativeRound;
 use super::{Next, Rule, Verdict};

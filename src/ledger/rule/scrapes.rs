@@ -1,4 +1,14 @@
 //! Finds out whether a better source has missed the scrape of a standby's sample, or owes its series.
+//!
+//! # Limits
+//!
+//! * If the promoted source's first scrape of a target fails, its `up` = 0 can be stored beside a
+//!   standby's series of that round. If the second scrape fails too, a standby's `up` = 1 can be
+//!   stored between the two.
+//! * A series starts late if the promoted source loses its first samples but delivers the rest of
+//!   the scrape.
+//! * A source that has just joined continues no series that the promoted source has ended, until
+//!   the new source is known to be a replica.
 
 use super::rounds::RelativeRound;
 use super::{Rule, SEARCHED_MAX, TrackedSince};

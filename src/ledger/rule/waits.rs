@@ -21,6 +21,14 @@
 //! sample, or memory is short, the wait ends early. The standby is then *left behind*: nothing waits
 //! for it until it has caught up. With a backlog of ten minutes and a target that is down, waiting
 //! for it again at each `up` = 0 would hold the promoted source to the standby's speed.
+//!
+//! # Limits
+//!
+//! * A slow scrape or shard is not awaited for good. A sample stops waiting for a source whose
+//!   recent pushes are all newer by 6 s plus one interval, and 16 s at most. If the promoted
+//!   source's scrapes are still unknown when a wait ends, the standby's sample is stored.
+//! * A standby that was left behind is awaited again once it is within half a window of the
+//!   promoted source.
 
 use super::{Next, Rule, Waits};
 use crate::base::limits::SENDER_RETRIES_WITHIN;

@@ -7,6 +7,12 @@
 //!
 //! Of two forms of a sample, the first to arrive is written. Preferring one form would lose the
 //! other's samples when a reload turns the preferred one off.
+//!
+//! # Limits
+//!
+//! Each endpoint remembers its last 500 000 to a million converted series. If the sender has both
+//! forms of a histogram, the first scrape can be written twice, and turning one form off can leave
+//! a stale marker in place of one round.
 
 use std::collections::HashMap;
 use std::sync::Arc;

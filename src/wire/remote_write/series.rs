@@ -8,6 +8,12 @@
 //! to two keys and multiplied. Two texts collide for one key in 2⁶⁴. NH is linear, so one more multiplication
 //! binds a value to its name before the sum. The keys are secret, and no hash leaves the cluster. So a
 //! source can't choose labels that collide, and could only harm its own group if it did.
+//!
+//! # Collisions
+//!
+//! The ledger keeps 104 bits of the sum: among 20 million series, two collide with a chance of 1 in
+//! 10^17. A label value has 64 bits, so among a million values of one label the chance is 1 in 37
+//! million.
 
 /// Length of the secret of XXH3 in words of 64 bits.
 const SECRET_WORDS: usize = 24;

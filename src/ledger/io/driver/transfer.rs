@@ -13,6 +13,11 @@
 //!
 //! The sender keeps everything, and the receiver discards duplicates. So a transfer can safely fail
 //! or be repeated. A follower resumes a failed one, for up to a hold window.
+//!
+//! # Limits
+//!
+//! A transfer carries no scrape history. The receiver therefore fills the next round or two series
+//! by series, and not scrape by scrape.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
