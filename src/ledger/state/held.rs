@@ -185,6 +185,13 @@ impl HeldRequest {
         }
     }
 
+    /// Returns whether the sender has dropped the request, and its held rest fails a minute later.
+    pub fn is_dropped_and_still_fails(&self) -> bool {
+        self.custody == Custody::Nobody
+            && self.retry.has_failed()
+            && self.retry.failed_at.since(self.arrived) >= DROPPED_RETRIED_FOR
+    }
+
     /// Records that a sample waits until `due`, or until the awaited source passes the watermark.
     pub fn on_waiting(&mut self, awaited: Option<(Slot, i64)>, due: Millis) {
         self.due = self.due.min(due);

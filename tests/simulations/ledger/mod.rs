@@ -185,6 +185,13 @@ fn a_sender_may_be_late_behind_what_its_twin_has_dropped_only_if_a_503_has_made_
 }
 
 #[test]
+fn samples_that_a_sender_has_dropped_do_not_keep_it_out_while_the_storage_refuses_them() {
+    // Memory is short, and the held rests of three requests that got a 429 get a 500 for ever.
+    let plan = Plan { retries_rate_limits: false, ..Plan::with_hindrances(11_284_198) };
+    assert_eq!(run(&plan, Mutation::None, NO_CHECK).err(), None);
+}
+
+#[test]
 fn forgetting_a_request_may_settle_another_that_is_being_forgotten() {
     assert_eq!(run(&Plan::of(23_217), Mutation::None, NO_CHECK).err(), None);
 }
