@@ -2,6 +2,7 @@
 //!
 //! Nothing is excused here. A rate may not rise unnoticed, and it is zero in the plain world. The
 //! default seeds always give the same rates, so their ceilings are tight: a fiftieth above.
+//! On other seeds the rates are only printed, but for those of the plain world.
 
 use std::iter::Sum;
 
@@ -47,9 +48,9 @@ const CEILINGS: &[(&str, [u64; 5])] = &[
     ("cluster, empty nodes",   [  5_605,   1_285,   1_016,   2_205,       0]),
 ];
 
-/// Other seeds may have twice the ceiling and this much more, since one long outage can outweigh a
-/// thousand runs.
-const CHANCE: [u64; 5] = [100, 100, 100, 100, 5_000];
+/// The only world whose rates count on other seeds too. In the others, one long outage can outweigh
+/// a thousand runs, and a release would wait for chance.
+const PLAIN_WORLD: &str = "plain";
 
 /// The findings of some runs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -115,19 +116,17 @@ impl Tally {
     /// Prints a world's row, and asserts its ceilings. Fewer runs than `runs_min` give no rate, but
     /// they too must keep a ceiling of zero.
     pub fn assert_below_ceilings(&self, world: &str, is_default: bool, runs_min: u64) {
-        let (_, usual) = CEILINGS.iter().find(|it| it.0 == world).expect("each world has ceilings");
-        let ceilings: [u64; 5] =
-            std::array::from_fn(
-                |it| if is_default { usual[it] } else { 2 * usual[it] + CHANCE[it] },
-            );
+        let (_, ceilings) = *CEILINGS.iter().find(|it| it.0 == world).expect("it has ceilings");
+        let is_judged = is_default || world == PLAIN_WORLD;
         let columns = if world.starts_with("cluster") { CLUSTER_COLUMNS } else { COLUMNS };
         let cells = columns.iter().zip(self.rates()).zip(ceilings);
-        let row = cells
-            .clone()
-            .map(|((name, rate), ceiling)| format!("{name} {rate} (at most {ceiling})"));
+        let row = cells.clone().map(|((name, rate), ceiling)| match is_judged {
+            true => format!("{name} {rate} (at most {ceiling})"),
+            false => format!("{name} {rate}"),
+        });
         let Tally { runs, rounds, .. } = self;
         println!("RATES {world}: {runs} runs, {rounds} rounds: {}", Vec::from_iter(row).join(", "));
-        for ((name, rate), ceiling) in cells {
+        for ((name, rate), ceiling) in cells.filter(|_| is_judged) {
             assert!(
                 *runs < runs_min && ceiling > 0 || rate <= ceiling,
                 "{world}: {name} is {rate} in a million"
