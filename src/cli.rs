@@ -426,6 +426,10 @@ admin_command! {
     /// losses and failovers. Exits 0 if it is ready.
     #[argh(subcommand, name = "status")]
     Status {
+        /// exit 1 also if the node sees fewer nodes than this, itself included
+        #[argh(option, arg_name = "count", default = "1")]
+        pub nodes: usize,
+
         /// print the status as JSON
         #[argh(switch)]
         pub json: bool,

@@ -29,20 +29,28 @@ const LEADER_WAIT_MAX: Duration = Duration::from_millis(LEDGER_TRANSFER_TIMEOUT.
 /// Exit code for wrong arguments.
 const USAGE: u8 = 2;
 
-/// Prints the status of a node. Fails if the node is not ready.
+/// Prints the status of a node. Fails if the node is not ready, or sees fewer nodes than `--nodes`.
 pub fn status(options: &Status) -> ExitCode {
-    options
-        .admin_target()
-        .map_or_else(misused, |node| print_status(&node, options.json, options.all))
+    options.admin_target().map_or_else(misused, |node| print_status(&node, options))
 }
 
-fn print_status(node: &AdminTarget<'_>, is_json: bool, shows_all: bool) -> ExitCode {
+fn print_status(node: &AdminTarget<'_>, options: &Status) -> ExitCode {
     node.idle_flags().for_each(print_error);
     let (status, json) = match fetch_status(node) {
         Ok(both) => both,
         Err(why) => return fail(&why),
     };
-    print!("{}", if is_json { json_text(&json) } else { table::status_text(&status, shows_all) });
+    let text =
+        if options.json { json_text(&json) } else { table::status_text(&status, options.all) };
+    print!("{text}");
+    let seen = 1 + status.cluster.map_or(0, |it| it.others.len());
+    if seen < options.nodes {
+        return fail(&format!(
+            "{} sees only {seen} of {} nodes. Check that the others run, share its key, and can \
+             reach it over UDP.",
+            node.admin, options.nodes
+        ));
+    }
     if status.ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -57,7 +65,7 @@ pub fn ctl(options: &Ctl) -> ExitCode {
         if is_named {
             print_error("status takes no group, tenant or source");
         }
-        return print_status(&node, false, options.all || is_named);
+        return print_status(&node, &Status { all: options.all || is_named, ..Status::default() });
     }
     node.idle_flags().for_each(print_error);
     match (options.act.as_str(), &options.series) {

@@ -107,7 +107,8 @@ fn the_page_has_the_defaults_that_help_names() {
 
 #[test]
 fn the_pages_name_each_flag_of_the_commands() {
-    let pages = read("docs/operation.md") + &read("docs/security.md") + &read("docs/verify.md");
+    let pages = ["operation", "security", "verify", "kubernetes"];
+    let pages = pages.map(|it| read(&format!("docs/{it}.md"))).concat();
     for command in ["ctl", "status", "verify"] {
         let help = highlander(&[command, "--help"]).1;
         let unnamed: Vec<&str> = flags(&help).difference(&flags(&pages)).copied().collect();

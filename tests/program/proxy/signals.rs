@@ -229,6 +229,8 @@ fn status_prints_json_and_no_flag_of_it_is_ignored_in_silence() {
         (&["ctl", "reload", "--key-file", "k"], 2, "are needed together"),
         (&["status", "--password-file", "p"], 0, "no effect without --user"),
         (&["status", "--ca-file", "c"], 0, "no effect unless --admin begins with https://"),
+        (&["status", "--nodes", "1"], 0, ""),
+        (&["status", "--nodes", "2"], 1, "sees only 1 of 2 nodes"),
         (&["ctl", "status", "--group", "g"], 0, "status takes no group"),
     ] {
         let (code, out) = command(&admin, args);
