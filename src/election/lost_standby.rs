@@ -5,9 +5,9 @@
 //!
 //! # Limits
 //!
-//! A process reports only a standby whose loss it has seen. If a leader and a replica die together,
-//! the new leader may never have counted two known sources, and reports nothing. The alert
-//! `HighlanderNoStandby` covers that case.
+//! Only a group's leader tracks its standbys, and a new leader starts from nothing. So if a leader
+//! and a replica die together, no node reports that replica. The alert `HighlanderNoStandby` covers
+//! that case.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,6 +6,11 @@
 //!
 //! All accesses are relaxed: the values are independent, and a request that sees a stale value is
 //! refused by its ledger.
+//!
+//! # A change of leader
+//!
+//! When the leader changes, a mirror without copies drops the standbys' samples of delivered
+//! rounds, which the new leader could store a second time.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 

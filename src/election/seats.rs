@@ -10,6 +10,13 @@
 //! While the endpoints fail, a new source gets no seat of its own before the promoted source has
 //! delivered a whole round. A restart without `--hold-dir` starts the comparison of their series
 //! again.
+//!
+//! # Thresholds
+//!
+//! A source is a replica if it shares a quarter of its series with a promoted source, counted for
+//! the smaller of the two. Two seats merge when they share half. A new source's first samples are
+//! held until that is clear: for up to two rounds, and for 10 s behind a ruler that has pushed
+//! first.
 
 use std::collections::HashMap;
 

@@ -8,6 +8,12 @@
 //! | missing | a replica has a sample well within more than one and a half intervals without a stored one |
 //! | doubled | a stored sample is less than half an interval behind another replica's, or between two consecutive ones |
 //! | foreign | no replica has a sample of that time and value |
+//!
+//! # Limits
+//!
+//! Differences from the tenth digit of a value onwards are ignored, because VictoriaMetrics rounds
+//! values. So are digits that VictoriaMetrics cuts off a value which is below a millionth, or tiny
+//! beside the others of its series.
 
 use std::ops::Range;
 

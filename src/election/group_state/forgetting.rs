@@ -8,6 +8,11 @@
 //!
 //! With `--group-labels`, a group that has pushed for under 15 s and without `up` is forgotten as
 //! soon as it is silent, and neither the status nor the log reports that.
+//!
+//! # Eviction
+//!
+//! Silent groups are evicted when the ledgers take half of `--hold-memory`, or four fifths of it
+//! are in use. The largest groups go first, and small ones stay.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};

@@ -6,6 +6,11 @@
 //!
 //! A gap may look intentional, as after a standby's stale marker. That says nothing against a sample
 //! of the promoted source, so such gaps are recorded too, and count only for that source.
+//!
+//! # Limits
+//!
+//! The ledger forgets a series or a gap 11 minutes after its last sample, and keeps up to 2 million
+//! gaps per group. While there is room, it keeps them longer for a source that lags or is away.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -5,6 +5,12 @@
 //!
 //! During an upgrade the leader may be too old to read zstd. A request in zstd therefore carries an
 //! `Expect` header. An old node refuses that with 417, and then gets snappy.
+//!
+//! # Decoding
+//!
+//! A relaying node decodes a request only to read its replica labels. If a source has neither name
+//! nor login, and all its series have had the same replica label for 30 s, the node reads just one
+//! request a minute of each connection.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
