@@ -33,7 +33,7 @@ pub struct Incident {
     pub last: UnixMillis,
     /// The number of times that it has begun.
     pub times: u32,
-    /// Its latest pause, and when that ended.
+    /// Its latest long pause, and when that ended.
     pause: Option<(Millis, UnixMillis)>,
     /// When and how it last stood in the log. `None` for a suspicion.
     told: Option<(UnixMillis, Severity, &'static str)>,
@@ -74,7 +74,7 @@ impl Tracker {
         for (key, mut incident) in before.into_iter().filter(|it| it.1.told.is_some()) {
             // The clock may have been set back.
             incident.last = incident.last.min(now);
-            if between(incident.last, now) < incident.patience(now) {
+            if between(incident.last, now) < incident.quiet_time(now) {
                 self.open.insert(key, incident);
                 continue;
             }
@@ -125,7 +125,12 @@ impl Incident {
     fn on_found(&mut self, mut finding: Finding, at: UnixMillis, now: UnixMillis) {
         let pause = between(self.last, at);
         if pause >= QUIET && self.told.is_some() && self.is_recurring(now) {
-            (self.pause, self.times) = (Some((pause, at)), self.times + 1);
+            // Short and long pauses may alternate, as for two targets with one scrape interval.
+            let is_kept = |(known, ended): &(Millis, UnixMillis)| {
+                pause.times(3) < known.times(2) && between(*ended, at) < known.times(2)
+            };
+            self.pause = self.pause.filter(is_kept).or(Some((pause, at)));
+            self.times += 1;
         }
         if pause >= JITTER {
             self.last = at;
@@ -150,7 +155,7 @@ impl Incident {
     }
 
     /// Returns for how long it stays open after it last was the case.
-    fn patience(&self, now: UnixMillis) -> Millis {
+    fn quiet_time(&self, now: UnixMillis) -> Millis {
         let pause = self.pause.filter(|_| self.is_recurring(now)).map_or(0, |it| it.0.0);
         let least = if matches!(self.finding.timing, Timing::Event { .. }) { QUIET.0 } else { 0 };
         Millis(least.max(pause * 3 / 2))
@@ -250,6 +255,17 @@ mod tests {
         let log = play(0..900, |now| rejected(&[0, 60, 120, 180, 240, 300], now));
         let last = "390 resolved: samples were being lost 6 times in 5m0s";
         assert_eq!(log[2..], ["60 incident again: rejected", last]);
+    }
+
+    #[test]
+    fn events_with_short_and_long_pauses_in_turn_become_one_open_incident() {
+        for offsets in [&[0, 15][..], &[0, 13, 26], &[0, 20], &[0, 25], &[0, 45]] {
+            let minutes = (0..10).flat_map(|minute| offsets.iter().map(move |it| 60 * minute + it));
+            let times = Vec::from_iter(minutes);
+            let log = play(0..540, |now| rejected(&times, now));
+            let last = log.last().and_then(|it| it.split_once(" incident again"));
+            assert!(last.is_some_and(|it| it.0.len() == 2), "{offsets:?}: {log:?}");
+        }
     }
 
     #[test]
