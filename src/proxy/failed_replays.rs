@@ -23,8 +23,8 @@ pub struct FailedReplays(RefCell<HashMap<GroupId, FailedReplay>>);
 #[derive(Default)]
 pub struct FailedReplay {
     last_try: Millis,
-    /// What remains to be sent, by endpoint and request digest.
-    pub unfinished: HashMap<(EndpointId, u128), Redelivery>,
+    /// The time of the last attempt and what remains to be sent, by endpoint and request digest.
+    pub unfinished: HashMap<(EndpointId, u128), (Millis, Redelivery)>,
     /// Times of the first and the latest of consecutive denials.
     denied: HashMap<(EndpointId, SourceKey), (Millis, Millis)>,
 }
@@ -68,7 +68,11 @@ impl FailedReplay {
 
 impl FailedReplays {
     pub fn on_tick_100ms(&self, now: Millis) {
-        self.0.borrow_mut().retain(|_, replay| now.since(replay.last_try) < FORGOTTEN_AFTER);
+        self.0.borrow_mut().retain(|_, replay| {
+            // The ledger may give a request up while the group's other replays go on.
+            replay.unfinished.retain(|_, (tried, _)| now.since(*tried) < FORGOTTEN_AFTER);
+            now.since(replay.last_try) < FORGOTTEN_AFTER
+        });
     }
 
     /// Runs `change` on the group's retry state, and records `now` as the time of its last attempt.
@@ -88,6 +92,18 @@ impl FailedReplays {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_request_that_is_never_retried_is_forgotten_although_its_group_goes_on() {
+        let (all, group) = (FailedReplays::default(), GroupId(1));
+        let kept = (Millis(0), Redelivery::default());
+        all.change(group, Millis(0), |it| it.unfinished.insert((EndpointId(0), 7), kept));
+        let left = [1, FORGOTTEN_AFTER.0 - 1, FORGOTTEN_AFTER.0].map(Millis).map(|now| {
+            all.on_tick_100ms(now);
+            all.change(group, now, |it| it.unfinished.len())
+        });
+        assert_eq!(left, [1, 1, 0]);
+    }
 
     #[test]
     fn denials_count_from_the_first_in_a_row() {

@@ -245,7 +245,7 @@ async fn send_to_one(
     let group = seat.id;
     let (key, source) = ((to.id, request.digest()), (to.id, request.source()));
     let unfinished = core.failed_replays.change(group, core.now(), |it| it.unfinished.remove(&key));
-    let mut redelivery = unfinished.unwrap_or_else(|| Redelivery::of(request.clone()));
+    let mut redelivery = unfinished.map_or_else(|| Redelivery::of(request.clone()), |it| it.1);
     let (tried, now) = (redelivery.try_once(to).await, core.now());
     let is_outage = |code| is_route_down(core, seat, request, code);
     let is_denied =
@@ -265,7 +265,8 @@ async fn send_to_one(
             let is_at_limit =
                 matches!(outcome, Outcome::Throttled { quota: LimitKind::Series, .. });
             if !is_at_limit && (filtered.is_empty() || redelivery.unsent().count() > 1) {
-                core.failed_replays.change(group, now, |it| it.unfinished.insert(key, redelivery));
+                core.failed_replays
+                    .change(group, now, |it| it.unfinished.insert(key, (now, redelivery)));
             }
             let outcome = match outcome {
                 Outcome::Throttled { .. } => {
