@@ -105,11 +105,12 @@ impl Purpose {
     /// Returns the purpose of a known route, and the entry that names it.
     pub fn of(path: &[u8]) -> Option<(Purpose, &'static str)> {
         let path = path.strip_suffix(b"/").unwrap_or(path);
+        let text = String::from_utf8_lossy(path) + "/";
+        let trees = || entries(Tree).filter(|it| text.contains(it.1));
         let ends = entries(End).filter(|it| path.ends_with(it.1.as_bytes()));
-        ends.max_by_key(|it| it.1.len()).or_else(|| {
-            let path = String::from_utf8_lossy(path) + "/";
-            entries(Tree).find(|it| path.contains(it.1))
-        })
+        // A user's labels stand behind a tree that writes: `job/ping` is no health check.
+        let write = trees().find(|it| it.0.is_write());
+        write.or_else(|| ends.max_by_key(|it| it.1.len())).or_else(|| trees().next())
     }
 
     /// Like [`Purpose::of`], for a request that is no remote write. Below a tree, the last segment is
@@ -274,6 +275,17 @@ mod tests {
         }
         let others = [&b"/-/ready"[..], b"/datadog/api/v1/series", b"/api/v1/query", b"/x"];
         assert_eq!(others.map(Purpose::of_other), [Some(Health), Some(Import), Some(Read), None]);
+    }
+
+    #[test]
+    fn the_name_of_a_pushed_job_makes_no_health_check_and_no_query() {
+        for job in ["ping", "health", "query", "read", "render"] {
+            let path = format!("/api/v1/import/prometheus/metrics/job/{job}");
+            assert_eq!(Purpose::of_other(path.as_bytes()), Some(Import), "{job}");
+            assert_all(PathKind::Write, "", &[&path]);
+        }
+        let escaping = "/api/v1/import/prometheus/metrics/../../../export";
+        assert_all(PathKind::Guarded, "", &[escaping]);
     }
 
     #[test]
