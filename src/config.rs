@@ -346,6 +346,7 @@ impl Config {
                 .map(|it| String::from_utf8_lossy(it).into())
                 .collect(),
             group_labels: group_labels.names().to_vec(),
+            tenant_headers: self.recognition.tenant_headers.clone(),
         }
     }
 

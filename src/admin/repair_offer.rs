@@ -1,12 +1,15 @@
 //! The `highlander repair` command that the status offers for a loss.
 
 use chrono::{DateTime, Local, SecondsFormat};
+use percent_encoding::percent_decode_str;
 
 use crate::admin::command::shell_word;
 use crate::admin::state::{AdminState, RepairSettings, lossy_text};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::GroupName;
 use crate::incidents::loss_list::Loss;
+use crate::wire::http::credentials::is_credential;
+use crate::wire::http::tenant::TenantHeaders;
 
 /// A loss may have the times of its requests, which come after their scrapes.
 const MARGIN: Millis = Millis(120_000);
@@ -62,9 +65,9 @@ fn offer(
     if !settings.replica_labels.is_empty() {
         flags.push(("replica-labels", settings.replica_labels.join(",")));
     }
-    match tenant_flags(tenant) {
+    match tenant_flags(tenant, &settings.tenant_headers) {
         Some(of_tenant) => flags.extend(of_tenant),
-        None => needs += &format!(" The storage's URLs must name the tenant {tenant}."),
+        None => needs += &format!(" The storage's URLs or login must name the tenant {tenant}."),
     }
     let values = Vec::from_iter(group.split('/'));
     if senders.is_labelled && !group.is_empty() && values.len() == settings.group_labels.len() {
@@ -80,6 +83,7 @@ fn offer(
         });
         needs
             .extend(remote.is_none().then_some(" --remote is the storage's URL for remote write."));
+        needs += " If the storage needs a login, add --user and --password-file.";
         flags.push(("remote", remote.unwrap_or_else(|| "URL".into())));
     }
     flags.extend(vec![("replica", "URL".into()); senders.replicas.max(2)]);
@@ -88,15 +92,20 @@ fn offer(
     (format!("highlander repair{}", String::from_iter(words)), needs)
 }
 
-/// Returns `None` for a tenant that is not named by headers alone.
-fn tenant_flags(tenant: &str) -> Option<Vec<(&'static str, String)>> {
-    let flag = |part: &str| match part.split_once('=') {
-        _ if part.starts_with('/') => None,
-        Some(("extra_label", _)) => None,
-        Some((header, value)) => Some(("header", format!("{header}: {value}"))),
-        None => Some(("tenant", part.into())),
+/// Returns `None` for a tenant that is not named by headers alone, or is named by a secret.
+fn tenant_flags(tenant: &str, headers: &TenantHeaders) -> Option<Vec<(&'static str, String)>> {
+    if !headers.looks_like_composite_name(tenant.as_bytes()) {
+        // A sender has chosen this text, so its `&` and `=` must not become further headers.
+        return Some(Vec::from_iter((!tenant.is_empty()).then(|| ("tenant", tenant.into()))));
+    }
+    let flag = |part: &str| {
+        let (header, value) = part.split_once('=')?;
+        let value = percent_decode_str(value).decode_utf8().ok()?;
+        let is_known = headers.contain(header.as_bytes()) && !is_credential(header);
+        (is_known && !value.contains(char::is_control))
+            .then(|| ("header", format!("{header}: {value}")))
     };
-    tenant.split('&').filter(|it| !it.is_empty()).map(flag).collect()
+    tenant.split('&').map(flag).collect()
 }
 
 fn time(at: UnixMillis) -> String {
@@ -129,8 +138,22 @@ mod tests {
         let expected = r#"--replica-labels __replica__ --tenant a --storage-match 'region="eu",cluster="it'\''s"' --storage URL --remote http://mimir:8080/api/v1/push --replica URL --replica URL"#;
         assert_eq!(flags(&settings, "a", &senders).0, expected);
         let (command, needs) = flags(&settings, "/insert/4", &Senders::default());
+        assert!(needs.contains("--user and --password-file"), "{needs}");
         assert!(command.contains("__ --storage URL --remote URL"), "{command}");
         assert!(needs.contains("tenant /insert/4") && needs.contains("--remote is"), "{needs}");
+    }
+
+    #[test]
+    fn a_tenants_name_gives_only_the_headers_that_its_sender_had() {
+        let headers = TenantHeaders::with(&["Authorization".into()]);
+        let flags = |tenant| tenant_flags(tenant, &headers);
+        assert_eq!(flags(""), Some(vec![]));
+        assert_eq!(flags("a&b=c"), Some(vec![("tenant", "a&b=c".into())]));
+        let both = vec![("header", "accountid: 1&x".into()), ("header", "projectid: 2".into())];
+        assert_eq!(flags("accountid=1%26x&projectid=2"), Some(both));
+        for other in ["authorization=sha256:97", "extra_label=a=b", "/insert/4&accountid=1"] {
+            assert_eq!(flags(other), None, "{other}");
+        }
     }
 
     #[test]

@@ -30,6 +30,7 @@ use crate::runtime::log::Log;
 use crate::runtime::metrics::{AnswerClass, Counter, Counters};
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::known_sources::KnownSources;
+use crate::wire::http::tenant::TenantHeaders;
 
 /// The shared state that the admin listener reads for status, metrics and operator actions.
 pub struct AdminState {
@@ -87,6 +88,7 @@ pub struct RepairSettings {
     pub remote: Option<(String, bool)>,
     pub replica_labels: Vec<String>,
     pub group_labels: Vec<String>,
+    pub tenant_headers: TenantHeaders,
 }
 
 /// The queue of one endpoint.

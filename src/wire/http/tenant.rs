@@ -146,7 +146,7 @@ impl TenantHeaders {
     }
 
     /// Returns whether a plain `X-Scope-OrgID` value could be mistaken for a composite tenant name.
-    fn looks_like_composite_name(&self, value: &[u8]) -> bool {
+    pub fn looks_like_composite_name(&self, value: &[u8]) -> bool {
         let name = memchr::memchr(b'=', value).map(|at| &value[..at]);
         value.starts_with(HASH)
             || value.starts_with(b"/") && memchr::memmem::find(value, PATH).is_some()
