@@ -67,6 +67,8 @@ struct SourceConn {
     endpoint_head: Vec<u8>,
     /// Only a connection that has sent a whole request gets large buffers.
     has_sent_request: bool,
+    /// The first request that is no query decides whether its tenant has too many connections.
+    has_sent_write: bool,
     /// Length of the previous request, if the next read buffer should have exactly that size.
     expected_bytes: Option<usize>,
     /// When to next read a timestamp from a request that is otherwise forwarded without decoding.
@@ -201,6 +203,7 @@ pub async fn serve(
         resolver: SourceResolver::new(core.clone(), peer, number),
         endpoint_head: Vec::new(),
         has_sent_request: false,
+        has_sent_write: false,
         expected_bytes: None,
         next_progress_sample_at: Millis(0),
         core,
@@ -235,6 +238,7 @@ impl SourceConn {
             Err(error) => return self.refuse_unread(error, Some(&request)).await,
         };
         self.has_sent_request = true;
+        self.has_sent_write |= request.intent != Intent::Query;
         let has_labels = request.config.identity_config.reads_labels();
         let followed = match request.protocol() {
             // Boxed to keep the future of the common case small.
@@ -382,7 +386,7 @@ impl SourceConn {
             }
             _ => {
                 self.resolver.identify(&head)?;
-                if !self.has_sent_request && self.resolver.has_too_many_connections() {
+                if !self.has_sent_write && self.resolver.has_too_many_connections() {
                     self.core.handle.counters.add(Counter::ConnectionsRefused, 1);
                     return Err(Refusal::TooManyConnections.into());
                 }

@@ -211,6 +211,10 @@ fn a_tenant_that_opens_ever_more_connections_leaves_some_to_its_neighbour() {
     let noisy = Vec::from_iter(std::iter::from_fn(|| open("noisy")).take(50));
     assert_eq!((noisy.len(), rig.proxy.count(Counter::ConnectionsRefused)), (35, 1));
     assert!(quiet.is_some() && open("quiet").is_some());
+    let mut reader = rig.proxy.connect();
+    reader.ask(b"GET /api/v1/query?query=up HTTP/1.1\r\nHost: a\r\n\r\n");
+    let push = request("a", 1, "X-Scope-OrgID: noisy\r\n", &scrape(&["noisy"], now_ms()));
+    assert_eq!(reader.ask(&push).status, 503, "a query first gains no connection");
     drop(noisy);
     until("it has room again", || open("noisy").is_some());
 }
