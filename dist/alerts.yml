@@ -38,7 +38,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} has been losing samples for five minutes'
+          summary: 'Samples sent to Highlander {{ $labels.instance }} have not reached the storage for five minutes. Its status page says which, and why'
           runbook_url: RUNBOOK.md#highlanderlosingsamples
 
       - alert: HighlanderNothingPromoted

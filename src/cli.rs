@@ -434,7 +434,7 @@ admin_command! {
         #[argh(switch)]
         pub json: bool,
 
-        /// show all groups, and not only those in trouble
+        /// show all groups, and not only those with a problem
         #[argh(switch)]
         pub all: bool,
     }

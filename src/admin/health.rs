@@ -27,7 +27,7 @@ impl Component {
         }
     }
 
-    fn troubled(state: &str, incident: &Incident) -> Component {
+    fn unwell(state: &str, incident: &Incident) -> Component {
         Component {
             name: incident.name.clone(),
             tenant: incident.tenant.clone().unwrap_or_default(),
@@ -70,7 +70,7 @@ pub fn replicas_up(state: &AdminState, open: &[Incident]) -> (u64, Vec<Component
 
 fn replicas_down(open: &[Incident]) -> Vec<Component> {
     let down = open.iter().filter(|it| it.kind == Kind::LostStandby.name() && !it.name.is_empty());
-    down.map(|it| Component::troubled("down", it)).collect()
+    down.map(|it| Component::unwell("down", it)).collect()
 }
 
 /// Lists the replicas of the whole cluster, those that are down first.
@@ -100,7 +100,7 @@ pub fn storages(
         };
         if let Some(incident) = open.iter().find(is_its) {
             let word = incident.label.rsplit_once("' is ").map_or("failing", |it| it.1);
-            return Component::troubled(word, incident);
+            return Component::unwell(word, incident);
         }
         let since = ended.iter().find(is_its).and_then(|it| it.end).unwrap_or(state.began_at.0);
         let is_used = AnswerClass::ALL.iter().any(|it| state.endpoint_answers(endpoint, *it) > 0)
@@ -125,7 +125,7 @@ pub fn nodes(
     let gone = open
         .iter()
         .filter(|it| it.kind == Kind::NodeGone.name() && it.node.is_none() && !it.name.is_empty());
-    let mut all = Vec::from_iter(gone.map(|it| Component::troubled("down", it)));
+    let mut all = Vec::from_iter(gone.map(|it| Component::unwell("down", it)));
     all.push(Component::up("this node", Some(state.began_at.0), ""));
     for address in state.cluster.iter().flat_map(|it| it.other_nodes().to_vec()) {
         let report = others.iter().find(|it| it.0 == address).map(|it| &it.1);

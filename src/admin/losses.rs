@@ -45,7 +45,10 @@ pub fn finding(loss: &Loss) -> Option<Finding> {
             });
         }
         LossCause::Rejected => ("rejected", "Fix what the storage's message names."),
-        LossCause::Denied => ("denied", "Check the storage's credentials, tenant and URL."),
+        LossCause::Denied => (
+            "denied",
+            "After a 413, lower max_samples_per_send or raise the storage's limit on a request's size. Otherwise check the storage's credentials, tenant and URL.",
+        ),
         LossCause::Throttled => {
             ("dropped at a limit of the storage", "Raise that limit, or send less.")
         }

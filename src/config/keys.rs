@@ -108,7 +108,10 @@ const REFUSED: &[RefusedKey] = &[
     ("config", FLAG_ONLY),
     ("config_file", FLAG_ONLY),
     ("web_config_file", "can be web_config or admin_web_config: write the one you mean"),
-    ("web_listen_address", "can be listen or admin: write the one you mean"),
+    (
+        "web_listen_address",
+        "is not a key here: write `listen` for the remote write port, or `admin` for the status and metrics",
+    ),
     ("global", PROMETHEUS_KEY_REASON),
     ("runtime", PROMETHEUS_KEY_REASON),
     ("scrape_configs", PROMETHEUS_KEY_REASON),

@@ -118,23 +118,25 @@ fn history(Status { incidents, handovers: all, now, .. }: &Status, out: &mut Str
     handovers(all, *now, out);
 }
 
-/// Appends the groups, the worst first. Of many, those without trouble are only counted.
+/// Appends the groups, the worst first. Of many, those without a problem are only counted.
 fn groups(all: &[Group], now: i64, shows_all: bool, out: &mut String) {
     let severity = |it: &Group| it.marks.first().and_then(|it| Severity::named(&it.severity));
     let mut groups = Vec::from_iter(all);
     groups.sort_by_key(|it| Reverse(severity(it)));
-    let troubled = all.iter().filter(|it| severity(it) > Some(Severity::Note)).count();
+    let unwell = all.iter().filter(|it| severity(it) > Some(Severity::Note)).count();
     if !shows_all && all.len() > GROUPS_SHOWN {
-        groups.truncate(troubled.min(GROUPS_SHOWN));
+        groups.truncate(unwell.min(GROUPS_SHOWN));
     }
     groups.iter().for_each(|it| group(it, now, out));
     if groups.iter().flat_map(|it| &it.last_hour).any(|it| !it.sources.is_empty()) {
         out.push_str("\nlast hour: = stored, + filled in, . sent but not stored, x missing, ? nobody pushed\n");
     }
     if groups.len() < all.len() {
-        let (count, well) = (counted(all.len() as u64, "group"), all.len() - troubled);
-        let _ =
-            writeln!(out, "\n{count}: {troubled} in trouble, {well} well. Add --all to see each.");
+        let (count, well) = (counted(all.len() as u64, "group"), all.len() - unwell);
+        let _ = writeln!(
+            out,
+            "\n{count}: {unwell} with a problem, {well} well. Add --all to see each."
+        );
     }
 }
 
@@ -453,14 +455,14 @@ buffered: 1.0 MiB of 512.0 MiB
     }
 
     #[test]
-    fn of_a_hundred_groups_only_the_troubled_one_is_shown_unless_all_are_asked_for() {
+    fn of_a_hundred_groups_only_the_unwell_one_is_shown_unless_all_are_asked_for() {
         let mut status = Status { groups: vec![Group::default(); 100], ..Status::default() };
         status.groups[70] =
             serde_json::from_value(json!({ "group": "sick", "marks": [{ "severity": "wrong" }] }))
                 .expect("a group");
         let [short, long] = [false, true].map(|all| status_text(&status, all));
         assert!(
-            short.contains("'sick'") && short.contains("100 groups: 1 in trouble, 99 well"),
+            short.contains("'sick'") && short.contains("100 groups: 1 with a problem, 99 well"),
             "{short}"
         );
         assert_eq!([&short, &long].map(|it| it.matches("led by").count()), [1, 100]);

@@ -325,7 +325,7 @@ async fn post(
     taken
 }
 
-/// Counts and logs the `--hold-dir` writer's errors, on whichever core polls first.
+/// Counts and records the `--hold-dir` writer's errors, on whichever core polls first.
 fn report_hold_dir(core: &Core) {
     let Some(writer) = &core.journal.hold_dir else { return };
     let FaultReport { fault, unwritten } = writer.take_report();

@@ -266,7 +266,9 @@ impl Reloader {
             false => changes.join(", "),
         };
         for core in late {
-            said += &format!("; worker thread {core} has not applied it yet");
+            said += &format!(
+                "; the thread for CPU core {core} is busy, and uses the old configuration until it is free"
+            );
         }
         said
     }

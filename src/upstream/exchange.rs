@@ -259,7 +259,7 @@ pub(super) async fn send_to(
     if result.as_ref().is_ok_and(|(_, answer)| (502..=504).contains(&answer.status)) {
         context.endpoints.of(endpoint).addresses.on_unreachable();
     }
-    // For a redirect, only the final response is logged.
+    // For a redirect, only the final response is noted.
     if !result.as_ref().is_ok_and(|(_, answer)| (300..=399).contains(&answer.status)) {
         note_error(context, endpoint, result.as_ref().err());
     }

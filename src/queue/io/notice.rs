@@ -76,7 +76,7 @@ impl QueueLogger {
         if let Some(silent) = self.dropped_aside.poll(now) {
             let (name, more) = (&self.name, more(silent));
             self.log.error(&format!(
-                "queue of endpoint '{name}': a request that was set aside was dropped to make room{more}"
+                "queue of endpoint '{name}': the queue is full, and has dropped a request that the storage had denied (401, 403 or 404){more}"
             ));
         }
     }

@@ -361,7 +361,9 @@ fn chunk_text(error: ChunkError) -> &'static str {
     match error {
         ChunkError::BadSize => "a malformed chunk size",
         ChunkError::BadExtension => "a malformed chunk extension",
-        ChunkError::BadEnd => "a chunk of the body has a wrong length",
+        ChunkError::BadEnd => {
+            "the request's chunked transfer encoding is broken: a chunk is longer than its header says"
+        }
         ChunkError::BadTrailer => "a malformed trailer",
     }
 }

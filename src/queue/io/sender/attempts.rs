@@ -151,7 +151,7 @@ impl QueueSenderState {
         Err(failed)
     }
 
-    /// Counts a finished request as sent, rejected or unsendable, and logs the latter two.
+    /// Counts a finished request as sent, rejected or unsendable, and logs the last.
     fn count_ended(&self, request: &WriteRequest, losses: Losses) {
         let (now, counters) = (self.now(), &self.setup.counters);
         counters.add(Counter::SamplesRefused, losses.invalid_samples);
