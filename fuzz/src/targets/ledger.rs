@@ -2,7 +2,8 @@
 //!
 //! Claims:
 //! * Nothing panics, and no invariant of the ledger fails.
-//! * A ledger with its shortcuts sends, releases and counts exactly as one without them.
+//! * A ledger with its shortcuts sends, releases and counts exactly as one without them. Each seed
+//!   `steps-differ-in-*` fails if that input is left out of the key of a repeated step.
 
 use highlander::base::out_of_order::OutOfOrder;
 use highlander::base::time::{Millis, UnixMillis};
@@ -18,6 +19,15 @@ use crate::choices::Choices;
 
 const STEP_MS: i64 = 16_000;
 const SOURCES: usize = 3;
+/// Each series with its target, in the order of a scrape.
+const SERIES: [(u128, u64, Role); 6] = [
+    (1, 1, Role::Up),
+    (2, 1, Role::Plain),
+    (3, 1, Role::Plain),
+    (4, 2, Role::Plain),
+    (5, 2, Role::Plain),
+    (6, 2, Role::Up),
+];
 
 /// A run of a thousand inputs shows as much as a longer one, and takes milliseconds.
 const BYTES_MAX: usize = 4000;
@@ -101,25 +111,44 @@ fn run(uses_fast_path: bool, bytes: &[u8]) -> Vec<String> {
     done
 }
 
-/// Returns the samples of one or two scrapes of `up` and another series.
+/// Returns the samples of one or two scrapes of two targets, each with `up` and two other series.
+/// All have the same history until one is disturbed, so the ledger repeats its steps.
 fn scrape(choices: &mut Choices<'_>, time: &mut i64) -> Vec<Sample> {
     let mut samples = Vec::new();
     for _ in 0..if choices.below(16) == 1 { 2 } else { 1 } {
         let odd = choices.below(64);
         *time +=
             [0, -STEP_MS, 2 * STEP_MS, STEP_MS / 2, STEP_MS + 900].get(odd).unwrap_or(&STEP_MS);
-        let sample = |series, kind, role| Sample {
+        let sample = |(series, target, role)| Sample {
             series: SeriesId(series),
             time: UnixMillis(*time),
-            target: TargetId(1),
-            kind,
+            target: TargetId(target),
+            kind: match role {
+                _ if odd != 5 => Kind::Value,
+                Role::Up => Kind::Down,
+                _ => Kind::StaleMarker,
+            },
             role,
             value: RoughValue::default(),
         };
-        let (up, other) =
-            if odd == 5 { (Kind::Down, Kind::StaleMarker) } else { (Kind::Value, Kind::Value) };
-        samples.extend((odd != 6).then(|| sample(1, up, Role::Up)));
-        samples.extend((odd != 7).then(|| sample(2, other, Role::Plain)));
+        let mut all = Vec::from(SERIES.map(sample));
+        all.retain(|it| odd != if it.role == Role::Up { 6 } else { 7 });
+        disturb(choices, &mut all);
+        samples.extend(all);
     }
     samples
+}
+
+/// Now and then makes one sample of a scrape differ from its neighbours.
+fn disturb(choices: &mut Choices<'_>, samples: &mut Vec<Sample>) {
+    let (how, place) = (choices.below(16), choices.below(samples.len() as u8));
+    let sample = &mut samples[place];
+    match how {
+        1 | 2 => _ = samples.remove(place),
+        3 => sample.time.0 -= STEP_MS / 4,
+        4 => sample.time.0 += STEP_MS * 3 / 4,
+        5 => sample.kind = if sample.role == Role::Up { Kind::Down } else { Kind::StaleMarker },
+        6 | 7 => samples.swap(0, place),
+        _ => {}
+    }
 }
