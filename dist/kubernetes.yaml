@@ -152,7 +152,7 @@ spec:
       containers:
         - name: highlander
           # The release's image: name the registry that you have copied it to (docs/install.md).
-          image: highlander:1.1.0
+          image: highlander:1.2.0
           args:
             - --config
             - /etc/highlander/highlander.yml
