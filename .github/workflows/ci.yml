@@ -52,7 +52,8 @@ jobs:
           - tests/install && tests/long backlog
           - tests/install && tests/long upgrade
           - tests/long fuzz 120
-          - tests/install && tests/long kubernetes
+          # The scenes with a kubelet need cgroup v1, which the runners do not have.
+          - tests/long kubernetes api-server
           - cargo install --locked cargo-deny@^0.19 && tests/long dependencies
     runs-on: ubuntu-24.04
     timeout-minutes: 120
