@@ -143,12 +143,20 @@ spec:
         # Many runtimes forbid io_uring in their default profile. The program then uses epoll, and its log says
         # so: `cores: 2 on epoll`.
         seccompProfile: {type: RuntimeDefault}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {app.kubernetes.io/name: highlander}
+      # The pods take different machines, and share one only if there are too few, as in kind or minikube.
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          # A machine that is tainted against the pods does not count. Remove this line before Kubernetes 1.26.
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: highlander}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: highlander}
       containers:
         - name: highlander
           # The release's image: name the registry that you have copied it to (docs/install.md).

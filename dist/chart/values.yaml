@@ -109,8 +109,9 @@ securityContext: {}
 nodeSelector: {}
 tolerations: []
 
-# Each pod needs a machine of its own (hard), should have one (soft), or goes anywhere (none).
-podAntiAffinity: hard
+# Pods take different machines, and share one only if there are too few (auto). Or each pod needs a machine of its
+# own (hard), should have one (soft), or goes anywhere (none).
+podAntiAffinity: auto
 # Further rules. A podAntiAffinity in here replaces the one above.
 affinity: {}
 # A constraint without a labelSelector gets that of these pods.

@@ -30,6 +30,7 @@ def scene(installs=False, may_lose=False):
 
 @scene(installs=True)
 def first_install(stage):
+    """The default values work on one machine."""
     time.sleep(max(0, stage.uninstalled_at + DNS_CACHE - time.time()))
     began = time.time()
     stage.install()
@@ -263,6 +264,21 @@ def upgrade(stage):
     before = show(version)
     stage.upgrade("--set image.repository=highlander")
     require(show(version) != before, "the pods still run the earlier program")
+
+
+@scene(installs=True, may_lose=True)
+def upgrade_pending(stage):
+    """The defaults of 1.1.0 leave a pod pending on one machine. The manual has the way out."""
+    # The only running pod need not wait 40 s for a peer that never comes.
+    stage.install_before("--set config.cluster_settle=5s")
+    wait("one pod is ready", lambda: any(map(is_ready, pods())))
+    stage.start_senders()
+    old = uids()
+    sh(f"helm upgrade highlander {stage.chart} --reuse-values --set podAntiAffinity=auto "
+       "--set image.repository=highlander,config.cluster_settle=40s")
+    for name in PODS:
+        sh(f"kubectl -n monitoring delete pod {name}")
+    wait_ready(replaced=old)
 
 
 @scene(installs=True)

@@ -59,8 +59,7 @@ class Stage:
     def install(self, flags="", chart=None):
         self.storage.passwords = {"first"}
         set_storage_password("first")
-        sh(f"helm install highlander {chart or self.chart} -f values.yaml {flags} "
-           "--set podAntiAffinity=soft")
+        sh(f"helm install highlander {chart or self.chart} -f values.yaml {flags}")
 
     def install_before(self, flags=""):
         """Installs 1.1.0. Its image gets another name, because both versions may be equal."""

@@ -69,7 +69,7 @@ spec:
       {{- $affinity := dict }}
       {{- if eq (toString .Values.podAntiAffinity) "soft" }}
       {{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $apart))) }}
-      {{- else if ne (toString .Values.podAntiAffinity) "none" }}
+      {{- else if not (has (toString .Values.podAntiAffinity) (list "auto" "none")) }}
       {{- $_ := set $affinity "podAntiAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" (list $apart)) }}
       {{- end }}
       {{- range $kind, $rules := .Values.affinity }}
@@ -78,7 +78,7 @@ spec:
       {{- with $affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.topologySpreadConstraints }}
+      {{- with include "highlander.spread" . | fromYamlArray }}
       topologySpreadConstraints:
         {{- range . }}
         - {{- toYaml (hasKey . "labelSelector" | ternary . (merge (dict "labelSelector" $apart.labelSelector) .)) | nindent 10 }}

@@ -28,7 +28,12 @@ fn helm(args: &[&str], values: &[&str]) -> (bool, String) {
 }
 
 fn rendered(values: &[&str]) -> Vec<Value> {
-    let (is_good, text) = helm(&["template", "highlander"], values);
+    // Without a cluster, the version of Kubernetes would depend on how Helm was built.
+    rendered_for("1.34.0", values)
+}
+
+fn rendered_for(kubernetes: &str, values: &[&str]) -> Vec<Value> {
+    let (is_good, text) = helm(&["template", "highlander", "--kube-version", kubernetes], values);
     assert!(is_good, "{text}");
     documents(&text).into_iter().filter(|document| document.is_object()).collect()
 }
@@ -152,6 +157,34 @@ fn a_pod_gets_an_account_with_a_role_variables_and_sidecars() {
         pod_of(&own)["serviceAccountName"] == "own"
             && own.iter().all(|it| it["kind"] != "ServiceAccount")
     );
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn pods_are_spread_unless_the_values_place_them() {
+    let own = |key: &str| {
+        let constraint = "topologySpreadConstraints[0]";
+        format!("{constraint}.topologyKey={key},{constraint}.whenUnsatisfiable=DoNotSchedule")
+    };
+    let (machine, zone) = ("kubernetes.io/hostname", "topology.kubernetes.io/zone");
+    for (value, keys, rules) in [
+        ("cores=1", &[machine, zone][..], &[][..]),
+        (&own("rack"), &["rack", machine], &[]),
+        (&own(machine), &[machine], &[]),
+        ("podAntiAffinity=hard", &[], &["requiredDuringSchedulingIgnoredDuringExecution"]),
+        ("podAntiAffinity=soft", &[], &["preferredDuringSchedulingIgnoredDuringExecution"]),
+        ("podAntiAffinity=none", &[], &[]),
+        ("affinity.podAntiAffinity.own=rule", &[], &["own"]),
+    ] {
+        let all = rendered(&[value]);
+        let spread = pod_of(&all)["topologySpreadConstraints"].as_array().into_iter().flatten();
+        assert_eq!(Vec::from_iter(spread.map(|it| &it["topologyKey"])), keys, "{value}");
+        let apart = pod_of(&all)["affinity"]["podAntiAffinity"].as_object();
+        assert_eq!(Vec::from_iter(apart.into_iter().flat_map(|it| it.keys())), rules, "{value}");
+    }
+    let early = rendered_for("1.25.0", &[]);
+    let spread = &pod_of(&early)["topologySpreadConstraints"][0];
+    assert!(spread["topologyKey"] == machine && spread["nodeTaintsPolicy"].is_null(), "{spread}");
 }
 
 #[test]
@@ -348,7 +381,7 @@ fn the_keys_of_each_stanza_in_the_manual_pass_the_chart_unchanged() {
 fn pods_get_their_place_priority_name_and_image() {
     let digest = format!("sha256:{}", "0".repeat(64));
     let all = rendered(&[
-        "fullnameOverride=ha,service.type=LoadBalancer,priorityClassName=high",
+        "fullnameOverride=ha,service.type=LoadBalancer,priorityClassName=high,podAntiAffinity=hard",
         &format!("image.digest={digest}"),
         "affinity.nodeAffinity.any=rule,topologySpreadConstraints[0].maxSkew=1",
     ]);

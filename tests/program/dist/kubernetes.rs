@@ -174,8 +174,7 @@ fn services_probes_and_names_lead_to_the_pods() {
     let data = one("Service", "highlander");
     let budget = one("PodDisruptionBudget", "highlander");
     assert_eq!(budget["spec"]["maxUnavailable"], 1);
-    let apart = &pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
-        [0]["labelSelector"]["matchLabels"];
+    let apart = &pod["spec"]["topologySpreadConstraints"][0]["labelSelector"]["matchLabels"];
     for selector in [
         &nodes["spec"]["selector"],
         &data["spec"]["selector"],
