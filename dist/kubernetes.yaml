@@ -1,5 +1,5 @@
 # Two nodes of Highlander in Kubernetes. Before you apply it, change the key in the Secret, the storage in the
-# ConfigMap, and the image in the StatefulSet. Prometheus then pushes to Highlander with
+# ConfigMap, and the image of all three containers in the StatefulSet. Prometheus then pushes to Highlander with
 #
 #     remote_write:
 #       - url: http://highlander:9091/api/v1/write?highlander_weight=50
@@ -125,6 +125,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: highlander}
       annotations:
+        kubectl.kubernetes.io/default-container: highlander
         prometheus.io/scrape: "true"
         prometheus.io/port: "9092"
     spec:
@@ -157,6 +158,30 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: highlander}
+      # A pod gets its DNS name only after its first container has started. If the nodes asked for each other before,
+      # DNS would cache the "no such name" for 30 s. Each of these containers exits at once, and the kubelet takes about
+      # a second to notice. The image has no `sleep`.
+      initContainers:
+        - name: publish-address
+          image: highlander:1.2.0
+          args: [--version]
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          resources:
+            requests: {cpu: 500m, memory: 256Mi, ephemeral-storage: 2Gi}
+            limits: {cpu: "2", memory: 1Gi}
+        - name: await-dns
+          image: highlander:1.2.0
+          args: [--version]
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          resources:
+            requests: {cpu: 500m, memory: 256Mi, ephemeral-storage: 2Gi}
+            limits: {cpu: "2", memory: 1Gi}
       containers:
         - name: highlander
           # The release's image: name the registry that you have copied it to (docs/install.md).

@@ -30,12 +30,13 @@ def scene(installs=False, may_lose=False):
 
 @scene(installs=True)
 def first_install(stage):
-    """The default values work on one machine."""
+    """The default values work on one machine, and the pods find each other at once."""
     time.sleep(max(0, stage.uninstalled_at + DNS_CACHE - time.time()))
     began = time.time()
     stage.install()
     wait_ready()
     seconds = time.time() - began
+    require(seconds <= 15, f"ready only after {seconds:.0f} s")
     stage.start_senders()
     return f"ready after {seconds:.0f} s"
 

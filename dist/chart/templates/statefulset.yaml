@@ -36,7 +36,7 @@ spec:
       annotations:
         # Another configuration replaces the pods.
         checksum/config: {{ include "highlander.config" . | sha256sum }}
-        {{- with .Values.podAnnotations }}
+        {{- with merge (deepCopy (.Values.podAnnotations | default dict)) (dict "kubectl.kubernetes.io/default-container" "highlander") }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
@@ -87,12 +87,22 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
+      {{- if $is_cluster }}
+      # A pod gets its DNS name only after its first container has started. If the nodes asked for each other before,
+      # DNS would cache the "no such name" for 30 s. Each of these containers exits at once, and the kubelet takes about
+      # a second to notice. The image has no `sleep`.
+      initContainers:
+        {{- range list "publish-address" "await-dns" }}
+        - name: {{ . }}
+          {{- include "highlander.image" $ | nindent 10 }}
+          args: [--version]
+          securityContext: {{- include "highlander.containerSecurity" $ | nindent 12 }}
+          resources: {{- toYaml $resources | nindent 12 }}
+        {{- end }}
+      {{- end }}
       containers:
         - name: highlander
-          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
-          {{- if ne .Values.image.pullPolicy "IfNotPresent" }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          {{- end }}
+          {{- include "highlander.image" . | nindent 10 }}
           args:
             - --config
             - /etc/highlander/highlander.yml
@@ -126,11 +136,7 @@ spec:
             httpGet: {path: /-/ready, port: admin}
             periodSeconds: 2
             failureThreshold: 2
-          {{- $container := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
-          {{- range $key, $value := .Values.securityContext }}
-          {{- $_ := set $container $key $value }}
-          {{- end }}
-          securityContext: {{- toYaml $container | nindent 12 }}
+          securityContext: {{- include "highlander.containerSecurity" . | nindent 12 }}
           resources: {{- toYaml $resources | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /etc/highlander, readOnly: true}
