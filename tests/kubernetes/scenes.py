@@ -62,6 +62,12 @@ def commands(stage):
 
 
 @scene()
+def helm_test(stage):
+    output = show("helm test highlander --logs")
+    require(all(f"highlander-test-{n}" in output for n in (0, 1)), "a pod was not asked")
+
+
+@scene()
 def rollout_restart(stage):
     restart()
 
@@ -218,6 +224,7 @@ def admin_password(stage):
     status = "kubectl exec highlander-0 -- /highlander status"
     require("401" in show(status, 1), "the status needs no password")
     show(f"{status} --user admin --password-file /etc/highlander-admin/password")
+    show("helm test highlander")
     stage.upgrade("--set adminAuth.password=")
     stage.admin_login = {}
 
@@ -280,6 +287,15 @@ def upgrade_pending(stage):
     for name in PODS:
         sh(f"kubectl -n monitoring delete pod {name}")
     wait_ready(replaced=old)
+
+
+@scene(installs=True)
+def helm_test_apart(stage):
+    """Pods that can't find each other are ready all the same. `helm test` has to fail for them."""
+    stage.install("--set config.cluster_connect={127.0.0.1:1}")
+    wait_ready()
+    show("helm test highlander", 1)
+    require("sees only 1 of 2" in show("kubectl logs highlander-test-0"), "it fails for no reason")
 
 
 @scene(installs=True)

@@ -49,6 +49,21 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end }}
 {{- end -}}
 
+{{- define "highlander.podSecurity" -}}
+{{- $is_open_shift := eq (toString .Values.openShift) "true" -}}
+{{- if eq (toString .Values.openShift) "auto" -}}
+{{- $is_open_shift = .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- end -}}
+{{- $context := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- if not $is_open_shift -}}
+{{- $context = merge $context (dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532) -}}
+{{- end -}}
+{{- range $key, $value := .Values.podSecurityContext -}}
+{{- $_ := set $context $key $value -}}
+{{- end -}}
+{{- toYaml $context -}}
+{{- end -}}
+
 {{- define "highlander.containerSecurity" -}}
 {{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) -}}
 {{- range $key, $value := .Values.securityContext -}}

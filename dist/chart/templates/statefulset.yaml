@@ -1,9 +1,5 @@
 {{- $name := include "highlander.name" . }}
 {{- $is_cluster := gt (int .Values.replicas) 1 }}
-{{- $is_open_shift := eq (toString .Values.openShift) "true" }}
-{{- if eq (toString .Values.openShift) "auto" }}
-{{- $is_open_shift = .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
-{{- end }}
 {{- $endpoints := dict }}
 {{- include "highlander.endpoints" (list . $endpoints) }}
 {{- $secrets := .Values.trial | default false | ternary list $endpoints.sources }}
@@ -51,14 +47,7 @@ spec:
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- $pod := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") }}
-      {{- if not $is_open_shift }}
-      {{- $pod = merge $pod (dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532) }}
-      {{- end }}
-      {{- range $key, $value := .Values.podSecurityContext }}
-      {{- $_ := set $pod $key $value }}
-      {{- end }}
-      securityContext: {{- toYaml $pod | nindent 8 }}
+      securityContext: {{- include "highlander.podSecurity" . | nindent 8 }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}

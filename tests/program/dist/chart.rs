@@ -61,6 +61,10 @@ fn plain(mut value: Value) -> Value {
     value
 }
 
+fn is_helm_test(object: &Value) -> bool {
+    object["metadata"]["annotations"]["helm.sh/hook"] == "test"
+}
+
 fn by_name(manifests: Vec<Value>) -> BTreeMap<(String, String), Value> {
     let name = |it: &Value| (it["kind"].to_string(), it["metadata"]["name"].to_string());
     manifests.into_iter().map(|it| (name(&it), plain(it))).collect()
@@ -69,7 +73,8 @@ fn by_name(manifests: Vec<Value>) -> BTreeMap<(String, String), Value> {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn with_its_defaults_the_chart_is_the_manifest() {
-    let (chart, manifest) = (by_name(rendered(&[])), by_name(manifests()));
+    let installed = rendered(&[]).into_iter().filter(|it| !is_helm_test(it));
+    let (chart, manifest) = (by_name(installed.collect()), by_name(manifests()));
     let names = |all: &BTreeMap<_, _>| all.keys().cloned().collect::<Vec<_>>();
     assert_eq!(names(&chart), names(&manifest));
     for (name, rendered) in chart {
@@ -251,6 +256,24 @@ fn three_nodes_know_each_other_and_need_a_majority() {
     assert_eq!(config["cluster_size"], 3);
     assert_eq!(config["cluster_connect"][2], "highlander-2.highlander-nodes:6746");
     assert_eq!(one_of(&all, "StatefulSet", "highlander")["spec"]["replicas"], 3);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn helm_test_asks_each_node_from_a_pod_that_is_no_node() {
+    let all = rendered(&["replicas=3", "adminAuth.existingSecret=login"]);
+    let tests = Vec::from_iter(all.iter().filter(|it| is_helm_test(it)));
+    assert_eq!(tests.len(), 3);
+    let selector = &one_of(&all, "Service", "highlander")["spec"]["selector"];
+    for (number, test) in tests.into_iter().enumerate() {
+        let name = "app.kubernetes.io/name";
+        assert_ne!(test["metadata"]["labels"][name], selector[name]);
+        let args = test["spec"]["containers"][0]["args"].as_array().expect("a list");
+        let node = format!("highlander-{number}.highlander-nodes:9092");
+        assert_eq!(args[..6], ["status", "--admin", &node, "--nodes", "3", "--user"]);
+        assert_eq!(test["spec"]["volumes"][0]["secret"]["secretName"], "login");
+        assert_eq!(test["spec"]["securityContext"], pod_of(&all)["securityContext"]);
+    }
 }
 
 #[test]
