@@ -16,7 +16,7 @@ use crate::base::limits::{SENDER_LAG_MAX, SENDER_RETRIES_WITHIN};
 use crate::base::time::Millis;
 use crate::ledger::rule::LedgerRole;
 use crate::ledger::state::flow::Hindrance;
-use crate::ledger::state::held::{HeldRequest, State};
+use crate::ledger::state::held::HeldRequest;
 use crate::ledger::state::link::Link;
 use crate::ledger::state::sources::Slot;
 use crate::ledger::state::table::EntryPredictor;
@@ -264,7 +264,7 @@ impl GroupLedger {
             // Samples that nobody has acknowledged are no reason to refuse their source's next one.
             let is_own = |it: Link| {
                 let HeldRequest { source: of, custody, .. } = self.held[it.request];
-                of == source && (custody.is_counted_on() || self.held[it].state == State::Waiting)
+                of == source && (custody.is_counted_on() || self.held[it].is_untried())
             };
             let has_own = sent >= Some(oldest) && self.held.chain(series.held).any(is_own);
             met.is_window_ahead |= is_ahead;

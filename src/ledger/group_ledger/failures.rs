@@ -4,7 +4,7 @@
 //! |---|---|
 //! | not acknowledged: their sender got that response | left to the sender. They keep their rounds until it retries, and are forgotten when it moves on or is lost |
 //! | inherited as sent | retried through an outage. Once the endpoints take others, they count as not acknowledged |
-//! | the held rest of a request that its sender has dropped after a 429 or a 401 | retried until they have failed for a minute while the endpoints took others, or while their source is refused. The promoted source's are overtaken like a standby's, and then sent apart |
+//! | the held rest of a request that its sender has dropped after a 429 or a 401 | retried until they have failed for a minute while the endpoints took others. The promoted source's are overtaken like a standby's, and then sent apart |
 //! | a standby's | retried. Once the endpoints have taken other requests meanwhile, the promoted source's samples overtake them. If those are stored, the standby's are given up |
 //! | the promoted source's, acknowledged | retried for good, as it would retry them itself. They block their own series, until an operator skips them |
 //!
@@ -126,14 +126,11 @@ impl GroupLedger {
                 && near.find(is_newest).is_some_and(|it| self.held[it.request].id > request.id)
     }
 
-    /// Forgets the unacknowledged requests whose senders are lost, have passed them, or are kept out
-    /// by them.
+    /// Forgets the unacknowledged requests whose senders are lost, or have passed them.
     pub(super) fn forget_abandoned(&mut self, now: Millis) {
         let is_abandoned = |it: &HeldRequest| {
             let source = &self.sources[it.source];
-            // A source that is refused sends nothing that could show that the endpoints take others.
-            it.is_dropped_and_still_fails() && source.flow.current(now).is_some()
-                || it.is_senders_business() && (!source.is_live || source.has_passed(it.position))
+            it.is_senders_business() && (!source.is_live || source.has_passed(it.position))
         };
         let abandoned = self.held.iter().filter(|(_, it)| is_abandoned(it)).map(|(it, _)| it);
         // Forgetting one request may settle another.

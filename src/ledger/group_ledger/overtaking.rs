@@ -37,9 +37,12 @@ impl GroupLedger {
     }
 
     /// Returns whether a sample is of this promoted source, and may not be overtaken by its later ones.
+    ///
+    /// A sample that nobody counts on keeps its turn only until it has failed. If a second such sample
+    /// stayed the probe of the first, a series that the storage refuses would pass for an endless outage.
     fn keeps_its_turn(&self, link: Link, promoted: Slot) -> bool {
         self.held[link.request].source == promoted
-            && (self.is_promoted_own(link.request) || self.held[link].state == State::Waiting)
+            && (self.is_promoted_own(link.request) || self.held[link].is_untried())
     }
 
     /// Returns whether a promoted source counts on the retries of this request.

@@ -83,6 +83,11 @@ pub struct HeldSample {
 }
 
 impl HeldSample {
+    /// Returns whether the sample waits, and has not failed as a probe.
+    pub fn is_untried(&self) -> bool {
+        self.state == State::Waiting && self.turn != Turn::Tried
+    }
+
     /// Returns whether two samples differ only in their series.
     #[inline(always)]
     pub fn is_like(&self, other: &HeldSample) -> bool {
@@ -183,13 +188,6 @@ impl HeldRequest {
             Custody::Nobody => self.retry.is_refused_alone_for(DROPPED_RETRIED_FOR),
             Custody::Ledger => false,
         }
-    }
-
-    /// Returns whether the sender has dropped the request, and its held rest fails a minute later.
-    pub fn is_dropped_and_still_fails(&self) -> bool {
-        self.custody == Custody::Nobody
-            && self.retry.has_failed()
-            && self.retry.failed_at.since(self.arrived) >= DROPPED_RETRIED_FOR
     }
 
     /// Records that a sample waits until `due`, or until the awaited source passes the watermark.
