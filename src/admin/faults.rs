@@ -78,7 +78,11 @@ impl AdminState {
         all.extend(self.unreached_leader());
         let of_cores = |kind: Kind, last_error: fn(&CoreHandle) -> &LastError| {
             let last = self.cores.iter().filter_map(|core| last_error(core).last()).max()?;
-            Some(kind.found(&last.1).happened(at.unix_at(last.0)))
+            let found = kind.found(&last.1).happened(at.unix_at(last.0));
+            Some(match kind {
+                Kind::NoCopies => self.peers.load().failed_copies(found, last.0),
+                _ => found,
+            })
         };
         all.extend(of_cores(Kind::HoldDir, |it| &it.hold_dir_error));
         all.extend(of_cores(Kind::NoCopies, |it| &it.copies_error));

@@ -27,6 +27,7 @@ pub const ITEMS_MAX: usize = 32;
 /// A node that was stopped on purpose is a fault after this: a pod needs less to move to another
 /// machine, with its image and its volume.
 const RESTART_MAX: Millis = Millis(180_000);
+const NORMAL_IN_RESTART: &str = "That is normal in a restart.";
 /// Limit on remembered departed nodes; more than any cluster has.
 const DEPARTED_PEERS_MAX: usize = 256;
 
@@ -37,6 +38,8 @@ pub struct Peers {
     configured: usize,
     members: BTreeMap<SocketAddr, Member>,
     last_peer_joined_at: Millis,
+    /// When another node last announced its shutdown.
+    last_ending_at: Option<Millis>,
     /// Nodes that have left and have not been replaced, oldest first.
     gone: Vec<Departure>,
 }
@@ -132,9 +135,21 @@ impl Peers {
         match list.zip(piece["at"].as_u64().filter(|at| *at < ITEMS_MAX as u64)) {
             Some((list, at)) => _ = member.items[list].insert(at, piece["item"].take()),
             None if piece["head"].is_object() => {
+                if piece["head"]["ending"] == true {
+                    self.last_ending_at = Some(now);
+                }
                 (member.head, member.last_report_at) = (piece["head"].take(), now)
             }
             None => {}
+        }
+    }
+
+    /// Reports copies or a transfer that failed at this time. That is only a note if a node was
+    /// stopping then: it closes its port before the others have all seen it leave.
+    pub fn failed_copies(&self, found: Finding, failed_at: Millis) -> Finding {
+        match self.last_ending_at.is_some_and(|it| failed_at.since(it) < REPORT_TIMEOUT) {
+            true => Finding { severity: Severity::Note, ..found.remedy(NORMAL_IN_RESTART) },
+            false => found,
         }
     }
 
@@ -167,10 +182,7 @@ impl Peers {
                 ..Kind::NodeGone.found(text).of("node", &address.to_string())
             };
             match *is_planned && !is_due {
-                true => Finding {
-                    severity: Severity::Note,
-                    ..found.remedy("That is normal in a restart.")
-                },
+                true => Finding { severity: Severity::Note, ..found.remedy(NORMAL_IN_RESTART) },
                 false => found,
             }
         };
@@ -234,6 +246,19 @@ mod tests {
             [RESTART_MAX, RESTART_MAX.after(REPORT_TIMEOUT)].map(severity),
             [Severity::Note, Severity::Wrong]
         );
+    }
+
+    #[test]
+    fn copies_that_fail_during_a_planned_stop_are_no_fault() {
+        let (mut peers, found) = (Peers::new(2), Kind::NoCopies.found("refused"));
+        let severity = |peers: &Peers, at| peers.failed_copies(found.clone(), Millis(at)).severity;
+        with_members(&mut peers, &[1]);
+        peers.on_report_piece(node(1), json!({ "head": { "ending": false } }), Millis(18_000));
+        assert_eq!(severity(&peers, 19_000), Severity::Wrong);
+        peers.on_report_piece(node(1), json!({ "head": { "ending": true } }), Millis(20_000));
+        with_members(&mut peers, &[]);
+        let seen = [21_000, 40_000].map(|at| severity(&peers, at));
+        assert_eq!(seen, [Severity::Note, Severity::Wrong]);
     }
 
     #[test]
