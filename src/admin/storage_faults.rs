@@ -99,7 +99,8 @@ fn outage(
     }
     found.remedy += match oldest.place {
         WaitingPlace::Queue => " The disk queue keeps the data meanwhile.",
-        _ if status_code(&oldest.message) == Some(429) => "",
+        // Prometheus drops a request after any 4xx.
+        _ if matches!(status_code(&oldest.message), Some(400..500)) => "",
         _ => " Prometheus keeps unsent data for about 2 h, and catches up afterwards.",
     };
     if oldest.place == WaitingPlace::Queue && may_blame_request(&oldest.message) {
