@@ -30,7 +30,8 @@ fn the_proxy_ends_under_load_with_exit_code_0_and_after_its_restart_nothing_is_m
 fn after_kill_9_of_the_proxy_the_promoted_one_is_promoted_again_and_nothing_is_missing() {
     // Samples that were stored but not acknowledged when the proxy died come again; only a
     // Prometheus stores such a repeat once.
-    let flags = ["--state", "promoted.state"];
+    // With a hold directory the source would stay promoted, and `--state` would not be tried.
+    let flags = ["--state", "promoted.state", "--hold-dir", "none"];
     let stage = Stage::set("proxy-kill-9", SERIES, Kind::Prometheus, &flags);
     let mut pair = Pair::start(stage, Pair::setups([Edition::Old, Edition::Old]));
     for down in [0, 5] {
