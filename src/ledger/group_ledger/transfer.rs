@@ -52,17 +52,12 @@ impl GroupLedger {
 
     /// Returns the next chunk, and whether it is the last. `probe` is the hash of a fixed series,
     /// which shows whether both nodes hash alike.
-    pub fn export(
-        &self,
-        export: &mut TableExport,
-        probe: SeriesId,
-        now: Millis,
-    ) -> (Vec<u8>, bool) {
+    pub fn export(&self, export: &mut TableExport, probe: u128, now: Millis) -> (Vec<u8>, bool) {
         let (from, all) = (export.exported, export.series_id_upper_halves.len());
         export.exported = all.min(from + CHUNK_ENTRIES);
         let is_last = export.exported == all;
         let mut chunk = Vec::with_capacity(HEAD_BYTES + (export.exported - from) * ENTRY_BYTES);
-        chunk.put_u128(probe.0);
+        chunk.put_u128(probe);
         chunk.put_u8(u8::from(is_last));
         chunk.put_i64(self.tracked_since.time);
         chunk.put_i64(self.tracked_since.gapless_until);
@@ -83,11 +78,11 @@ impl GroupLedger {
         &mut self,
         chunk: &[u8],
         sources: &[(Slot, SourceId)],
-        probe: SeriesId,
+        probe: u128,
         now: Millis,
     ) -> Option<TrackedSince> {
         let (mut head, entries) = chunk.split_at_checked(HEAD_BYTES)?;
-        (head.get_u128() == probe.0).then_some(())?;
+        (head.get_u128() == probe).then_some(())?;
         let is_last = head.get_u8() == 1;
         let tracked_since = TrackedSince {
             time: head.get_i64().max(TrackedSince::ALWAYS.time).min(self.present),

@@ -12,25 +12,22 @@
 //! An entry is checked by 61 bits of its key, and found in the index by 20 to 32 others.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
 
 use crate::base::time::Millis;
-use crate::ledger::state::table::EntryPredictor;
-use crate::wire::remote_write::label_cache::{
-    Cached, Identity, LabelCache, LabelSetKey, PREFETCHED_MAX,
+use crate::ledger::io::label_chunk::{
+    CHUNK_ENTRIES, Chunk, ENTRY_BYTES, ENTRY_BYTES_MAX, LastShared,
 };
-use crate::wire::remote_write::samples::{Role, TargetId};
-use crate::wire::remote_write::series::SeriesId;
+use crate::ledger::state::table::EntryPredictor;
+use crate::wire::remote_write::label_cache::{Cached, LabelCache, LabelSetKey, PREFETCHED_MAX};
 
 /// How often the table is replaced, to forget ended series and learn the current order.
 const RENEWED_EVERY: Millis = Millis(60 * 60_000);
 /// The table is also replaced once the series of one entry in so many have moved to other nodes.
 const LEFT_PARTS: usize = 8;
-/// Entries that are allocated together: 72 KiB.
-const CHUNK_ENTRIES: usize = 2048;
 /// Entries that a reader reserves at once, so that those of two cores don't interleave.
 const RUN_ENTRIES: usize = 128;
 const ENTRIES_MIN: usize = 4 * CHUNK_ENTRIES;
@@ -38,18 +35,12 @@ const ENTRIES_MIN: usize = 4 * CHUNK_ENTRIES;
 /// hash.
 const NUMBER_BITS: u32 = 25;
 const ENTRIES_MAX: usize = (1 << NUMBER_BITS) - CHUNK_ENTRIES;
-/// Memory per cached series: an entry, its cuts, and its one and a half slots in the index.
-const ENTRY_BYTES: usize = STORED_BYTES + 3 * size_of::<AtomicU32>() / 2;
-const STORED_BYTES: usize = size_of::<Entry>() + size_of::<Cuts>();
+/// The most memory per cached series: an entry, and its one and a third slots in the index.
+const SERIES_BYTES_MAX: usize = ENTRY_BYTES_MAX + (4 * size_of::<AtomicU32>()).div_ceil(3);
 /// Nine keys in ten are within so many slots of their first one.
 const NEAR_SLOTS: usize = 4;
 /// Slots of the index in the smallest page of memory.
 const SLOTS_PER_PAGE: usize = 4096 / size_of::<AtomicU32>();
-
-/// The kinds of series, indexed by the two low bits of an entry's `check`.
-const ROLES: [Role; 4] = [Role::Plain, Role::Counter, Role::Up, Role::Alert];
-/// The bits of an entry's `check` that hold the kind of series.
-const ROLE_MASK: u64 = 3;
 
 /// A lock-free cache from a series' encoded labels to its ID, shared by all cores.
 #[derive(Debug)]
@@ -62,33 +53,14 @@ struct Table {
     /// When the table was created.
     made: Millis,
     chunks: Box<[OnceLock<Chunk>]>,
-    /// Open-addressed, and at most two thirds full. 0 is a free slot.
+    /// Open-addressed, and at most three quarters full. 0 is a free slot.
     index: Box<[AtomicU32]>,
     /// The number of entries that readers have asked for. Keeps rising when the table is full.
     wanted: AtomicUsize,
     /// The number of series whose groups have moved to other nodes.
     left: AtomicUsize,
-}
-
-/// The cuts stand apart, so that no entry spans two cache lines.
-#[derive(Debug)]
-struct Chunk {
-    entries: Box<[Entry; CHUNK_ENTRIES]>,
-    cuts: Box<[Cuts; CHUNK_ENTRIES]>,
-}
-
-/// The offsets of an entry's replica labels.
-type Cuts = [AtomicU16; 2];
-
-/// The cached ID, target and kind of one series.
-#[derive(Debug, Default)]
-#[repr(align(32))]
-struct Entry {
-    /// A hash that verifies the key, with the kind of series in its two low bits. 0 until the other
-    /// fields are written.
-    check: AtomicU64,
-    series: [AtomicU64; 2],
-    target: AtomicU64,
+    /// The memory that the chunks have taken for their entries' targets.
+    target_bytes: AtomicUsize,
 }
 
 /// One reader's position in the table, kept between requests.
@@ -99,6 +71,7 @@ pub struct Cursor {
     trail: EntryPredictor,
     /// The entry numbers that this reader has reserved for new series.
     reserved: Range<usize>,
+    last_shared: LastShared,
 }
 
 /// The table, as one reader uses it for one request.
@@ -138,7 +111,7 @@ impl LabelTable {
         let bytes_max = free_bytes / 2;
         // Size a new table for half of `bytes_max`, so that it is not replaced each time the free
         // memory changes.
-        let affordable = (bytes_max / 2 / ENTRY_BYTES).clamp(ENTRIES_MIN, ENTRIES_MAX);
+        let affordable = (bytes_max / 2 / SERIES_BYTES_MAX).clamp(ENTRIES_MIN, ENTRIES_MAX);
         let (wanted, capacity) = (table.wanted(), table.capacity());
         let left = table.left.load(Ordering::Relaxed).min(wanted);
         let is_due = left > wanted / LEFT_PARTS
@@ -156,7 +129,7 @@ impl Table {
     fn new(generation: u64, made: Millis, entries: usize) -> Table {
         let chunks = entries / CHUNK_ENTRIES;
         let index: Box<[_]> =
-            (0..chunks * CHUNK_ENTRIES / 2 * 3).map(|_| AtomicU32::new(0)).collect();
+            (0..chunks * CHUNK_ENTRIES * 4 / 3).map(|_| AtomicU32::new(0)).collect();
         // The allocator hands out zeros without touching their pages. A request would then take a
         // page fault for each of its series, and stall its core for 20 ms.
         index.iter().step_by(SLOTS_PER_PAGE).for_each(|slot| slot.store(0, Ordering::Relaxed));
@@ -167,6 +140,7 @@ impl Table {
             index,
             wanted: AtomicUsize::new(0),
             left: AtomicUsize::new(0),
+            target_bytes: AtomicUsize::new(0),
         }
     }
 
@@ -180,12 +154,14 @@ impl Table {
     }
 
     fn bytes(&self) -> usize {
-        self.wanted().min(self.capacity()) * STORED_BYTES + size_of_val(&*self.index)
+        let entry_bytes = self.wanted().min(self.capacity()) * ENTRY_BYTES;
+        entry_bytes + self.target_bytes.load(Ordering::Relaxed) + size_of_val(&*self.index)
     }
 
+    /// Returns the chunk of the entry with this number.
     #[inline(always)]
-    fn entry(&self, number: usize) -> Option<Place<'_>> {
-        Some(self.chunks.get(number / CHUNK_ENTRIES)?.get()?.place(number))
+    fn chunk(&self, number: usize) -> Option<&Chunk> {
+        self.chunks.get(number / CHUNK_ENTRIES)?.get()
     }
 
     /// Returns the first slot of a key in the index.
@@ -200,59 +176,12 @@ impl Table {
     }
 }
 
-impl Chunk {
-    fn new() -> Chunk {
-        fn zeros<T: Default>() -> Box<[T; CHUNK_ENTRIES]> {
-            let all: Box<[T]> = (0..CHUNK_ENTRIES).map(|_| T::default()).collect();
-            all.try_into().ok().expect("it has that length")
-        }
-        Chunk { entries: zeros(), cuts: zeros() }
-    }
-
-    #[inline(always)]
-    fn place(&self, number: usize) -> Place<'_> {
-        Place(&self.entries[number % CHUNK_ENTRIES], &self.cuts[number % CHUNK_ENTRIES])
-    }
-}
-
-/// An entry with its cuts.
-#[derive(Clone, Copy)]
-struct Place<'t>(&'t Entry, &'t Cuts);
-
-impl Place<'_> {
-    #[inline(always)]
-    fn read(self, key: LabelSetKey) -> Option<Cached> {
-        let Place(entry, cuts) = self;
-        // Acquire: whoever sees the check sees the other fields, which never change afterwards.
-        let check = entry.check.load(Ordering::Acquire);
-        (check & !ROLE_MASK == key_check_value(key)).then(|| {
-            let [low, high] = entry.series.each_ref().map(|it| it.load(Ordering::Relaxed));
-            let identity = Identity {
-                series: SeriesId(u128::from(high) << 64 | u128::from(low)),
-                target: TargetId(entry.target.load(Ordering::Relaxed)),
-                role: ROLES[(check & ROLE_MASK) as usize],
-            };
-            Cached { identity, cuts: cuts.each_ref().map(|it| it.load(Ordering::Relaxed)) }
-        })
-    }
-
-    fn write(self, key: LabelSetKey, cached: Cached) {
-        let (Place(entry, cuts), Identity { series, target, role }) = (self, cached.identity);
-        entry.series[0].store(series.0 as u64, Ordering::Relaxed);
-        entry.series[1].store((series.0 >> 64) as u64, Ordering::Relaxed);
-        entry.target.store(target.0, Ordering::Relaxed);
-        cuts.iter().zip(cached.cuts).for_each(|(cut, at)| cut.store(at, Ordering::Relaxed));
-        // Release: see `read`.
-        entry.check.store(key_check_value(key) | role as u64, Ordering::Release);
-    }
-}
-
 // The index is accessed relaxed: a slot is only a hint, and each entry is checked by itself.
 impl LabelCache for OpenTable<'_> {
     #[inline]
     fn guess(&mut self, key: LabelSetKey) -> Option<Cached> {
         let table = &**self.table;
-        self.cursor.trail.guess(|number| table.entry(number)?.read(key))
+        self.cursor.trail.guess(|number| table.chunk(number)?.read(number, key))
     }
 
     fn find(&mut self, key: LabelSetKey) -> Option<Cached> {
@@ -260,7 +189,7 @@ impl LabelCache for OpenTable<'_> {
         let tagged = slots.take_while(|it| *it != 0).filter(|it| it >> NUMBER_BITS == key_tag(key));
         let (number, cached) = tagged
             .map(slot_entry_number)
-            .find_map(|number| Some((number, self.table.entry(number)?.read(key)?)))?;
+            .find_map(|number| Some((number, self.table.chunk(number)?.read(number, key)?)))?;
         self.cursor.trail.on_found(number);
         Some(cached)
     }
@@ -285,11 +214,10 @@ impl LabelCache for OpenTable<'_> {
             };
             slot_entry_number(near[place].iter().rfold(0, choose))
         });
-        let entries = numbers.map(|it| table.entry(it));
-        std::hint::black_box(
-            entries.iter().flatten().fold(0, |all, it| all ^ it.0.check.load(Ordering::Relaxed)),
-        );
-        let found = std::array::from_fn(|place| entries[place]?.read(keys[place]));
+        let chunks = numbers.map(|it| table.chunk(it));
+        let touched = chunks.iter().zip(numbers).filter_map(|(it, at)| it.map(|it| it.touch(at)));
+        std::hint::black_box(touched.fold(0, |all, it| all ^ it));
+        let found = std::array::from_fn(|place| chunks[place]?.read(numbers[place], keys[place]));
         found
             .iter()
             .rposition(Option::is_some)
@@ -309,23 +237,19 @@ impl LabelCache for OpenTable<'_> {
         // The reader with the chunk's first entry allocates it. Other readers do not block on that,
         // and leave their series uncached until the next scrape.
         let entries = match number % CHUNK_ENTRIES {
-            0 => Some(chunk.get_or_init(Chunk::new)),
+            0 => Some(chunk.get_or_init(Chunk::default)),
             _ => chunk.get(),
         };
         let Some(entries) = entries else { return };
-        entries.place(number).write(key, cached);
+        if let bytes @ 1.. = entries.write(number, (key, cached), &mut cursor.last_shared) {
+            table.target_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
         let slot = key_tag(key) << NUMBER_BITS | (number as u32 + 1);
         let free = table.probe(key).filter(|it| it.load(Ordering::Relaxed) == 0);
         let mut taken =
             free.map(|it| it.compare_exchange(0, slot, Ordering::Relaxed, Ordering::Relaxed));
         taken.find(Result::is_ok);
     }
-}
-
-/// Returns a key's check value, which is never 0 and leaves the role bits free.
-#[inline(always)]
-fn key_check_value(LabelSetKey(key): LabelSetKey) -> u64 {
-    (key as u64 ^ (key >> 64) as u64) & !ROLE_MASK | (ROLE_MASK + 1)
 }
 
 /// Returns the 7 bits of a key that its index slot stores, to skip most other entries unread.
@@ -341,19 +265,26 @@ fn slot_entry_number(slot: u32) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::remote_write::series::SeriesHasher;
+    use crate::wire::remote_write::series::{Identity, Role, SeriesHasher, SeriesId, TargetId};
 
     const FREE: usize = 1 << 30;
 
+    /// Returns series of which half have a target of their own.
     fn all_series(count: usize) -> Vec<(LabelSetKey, Cached)> {
+        series_of_targets(count, |number| if number % 5000 < 2500 { number } else { number / 70 })
+    }
+
+    fn series_of_targets(count: usize, target: fn(usize) -> usize) -> Vec<(LabelSetKey, Cached)> {
         let hasher = SeriesHasher::new(1);
         let series = |number: usize| {
-            let [key, series] = [b"k", b"s"].map(|it| hasher.of(&[(it, &number.to_le_bytes())]));
-            let (target, role) = (TargetId(number as u64), ROLES[number % ROLES.len()]);
-            (
-                LabelSetKey(key.0),
-                Cached { identity: Identity { series, target, role }, cuts: [number as u16, 7] },
-            )
+            let [key, series] = [b"k", b"s"].map(|it| hasher.sum(&[(it, &number.to_le_bytes())]));
+            let identity = Identity {
+                series: SeriesId::of_sum(series),
+                target: TargetId((target(number) as u64).wrapping_neg()),
+                role: [Role::Plain, Role::Counter, Role::Up, Role::Alert][number % 4],
+            };
+            let (first_cut, cut_distance) = ((number % 8192) as u16, (number / 900) as u16);
+            (LabelSetKey(key), Cached { identity, first_cut, cut_distance })
         };
         (0..count).map(series).collect()
     }
@@ -432,16 +363,31 @@ mod tests {
     }
 
     #[test]
+    fn a_series_takes_less_memory_if_its_neighbours_have_its_target() {
+        let bytes = |target| {
+            let (table, all) = (LabelTable::default(), series_of_targets(100_000, target));
+            for _ in 0..2 {
+                table.on_tick(FREE, Millis(1));
+                scrape(&table, &mut Cursor::default(), &all);
+            }
+            assert_eq!(scrape(&table, &mut Cursor::default(), &all), [all.len(), 0]);
+            table.bytes() / all.len()
+        };
+        // The table is half full, so the index takes 11 bytes for each series.
+        assert_eq!([bytes(|it| it / 100), bytes(|it| it)], [35, 50]);
+    }
+
+    #[test]
     fn the_table_takes_only_free_memory_and_keeps_the_series_that_fit() {
         let (table, cursor) = (LabelTable::default(), &mut Cursor::default());
         let all = all_series(100_000);
-        for (free, expected) in [(FREE, 100_000), (4 << 20, 24_576), (0, ENTRIES_MIN)] {
+        for (free, expected) in [(FREE, 100_000), (4 << 20, 22_528), (0, ENTRIES_MIN)] {
             let rounds = [(); 4].map(|()| {
                 table.on_tick(free, Millis(1));
                 scrape(&table, cursor, &all).iter().sum::<usize>()
             });
             assert_eq!(rounds[2..], [expected; 2]);
-            assert!(table.bytes() <= (free / 2).max(ENTRIES_MIN * ENTRY_BYTES));
+            assert!(table.bytes() <= (free / 2).max(ENTRIES_MIN * SERIES_BYTES_MAX));
         }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! * [`registry`]: each group's ledger behind its lock, and the state that is read without the lock.
 //! * [`driver`]: keeps the request bodies, and decides which parts of them are sent.
-//! * [`body_reader`]: parses and re-encodes bodies. [`label_table`] caches the parsed labels.
+//! * [`body_reader`]: parses and re-encodes bodies. [`label_table`] caches the parsed labels,
+//!   in the entries of [`label_chunk`].
 //! * [`jobs`]: work on bodies that runs outside the ledger's lock.
 //! * [`ranking`]: ranks the election's sources; [`placement`]: assigns seats by shared series.
 //! * [`handovers`], [`history`]: report changes of the promoted source to operators.
@@ -20,6 +21,7 @@ pub mod exemplars;
 pub mod handovers;
 pub mod history;
 pub mod jobs;
+pub mod label_chunk;
 pub mod label_table;
 pub mod memory;
 pub mod placement;

@@ -249,10 +249,11 @@ impl<'r, 'b> Identifier<'r, 'b> {
             && end_offset == labels_end
             && (was_expected || cache.find(key).is_none())
         {
-            // Labels that have a key are shorter than 64 KiB.
+            // Labels that have a key are shorter than 8 KiB.
             let offset = |edit: &Edit| (edit.place().start - series.start) as u16;
-            let cuts = std::array::from_fn(|it| edits.get(it).map_or(0, offset));
-            cache.add(key, Cached { identity, cuts });
+            let first_cut = edits.first().map_or(0, offset);
+            let cut_distance = edits.get(1).map_or(0, |it| offset(it) - first_cut);
+            cache.add(key, Cached { identity, first_cut, cut_distance });
         }
         parsed
     }

@@ -5,7 +5,7 @@
 //! complete labels, so their end can be guessed from the end of the series.
 //!
 //! The hash includes the replica labels, so each replica has entries of its own, in the order of its
-//! own shards. Sharing them would save 40 bytes a series, but each look-up would have to search for
+//! own shards. Sharing them would save 30 bytes a series, but each look-up would have to search for
 //! the label first. An entry tells where the replica labels are. The key is seeded with those of the
 //! last parsed series, so a hit also proves that they are the same.
 //!
@@ -33,8 +33,10 @@ pub struct LabelSetKey(pub u128);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cached {
     pub identity: Identity,
-    /// The offset of each replica label in the series.
-    pub cuts: [u16; REPLICA_LABELS_MAX],
+    /// The offset of the first replica label in the series, or 0 without one.
+    pub first_cut: u16,
+    /// The distance from there to the second, or 0 without one.
+    pub cut_distance: u16,
 }
 
 /// Remembers identities. It may forget any, but must never return that of another key.
@@ -87,9 +89,10 @@ impl<'r, 'b> LabelSetKeys<'r, 'b> {
     /// Adds the edits that cut the replica labels of a cached series, which begins at `start`.
     #[inline(always)]
     pub fn push_cuts(&self, start: usize, cached: &Cached, edits: &mut Vec<Edit>) {
-        for (field, offset) in self.expected.iter().zip(cached.cuts) {
+        let first = start + usize::from(cached.first_cut);
+        let places: [_; REPLICA_LABELS_MAX] = [first, first + usize::from(cached.cut_distance)];
+        for (field, at) in self.expected.iter().zip(places) {
             if !field.is_empty() {
-                let at = start + usize::from(offset);
                 edits.push(Edit::cut(at..at + field.len()));
             }
         }

@@ -11,9 +11,12 @@
 //!
 //! # Collisions
 //!
-//! The ledger keeps 104 bits of the sum: among 20 million series, two collide with a chance of 1 in
+//! An identity is 104 bits of the sum: among 20 million series, two collide with a chance of 1 in
 //! 10^17. A label value has 64 bits, so among a million values of one label the chance is 1 in 37
 //! million.
+
+/// The low bits of the sum that make a [`SeriesId`]. The ledger and the label cache store no more.
+pub const SERIES_ID_BITS: u32 = 104;
 
 /// Length of the secret of XXH3 in words of 64 bits.
 const SECRET_WORDS: usize = 24;
@@ -40,6 +43,13 @@ static MASKS: [u8; 2 * TEXT_BYTES_MAX] = {
 /// versions of remote write. It depends on the secret of the process, which the nodes of a cluster share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SeriesId(pub u128);
+
+impl SeriesId {
+    #[inline(always)]
+    pub fn of_sum(sum: u128) -> SeriesId {
+        SeriesId(sum % (1 << SERIES_ID_BITS))
+    }
+}
 
 /// Keyed hash of a label's name or value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,8 +94,13 @@ impl SeriesHasher {
 
     /// Returns the identity of a series with these label pairs, in any order.
     pub fn of(&self, labels: &[(&[u8], &[u8])]) -> SeriesId {
+        SeriesId::of_sum(self.sum(labels))
+    }
+
+    /// Returns the whole sum of the hashes of these label pairs.
+    pub fn sum(&self, labels: &[(&[u8], &[u8])]) -> u128 {
         let hashes = labels.iter().map(|(name, value)| self.text(name).with(self.text(value)));
-        SeriesId(hashes.fold(0, u128::wrapping_add))
+        hashes.fold(0, u128::wrapping_add)
     }
 
     /// Hashes a label name or value.
@@ -264,7 +279,11 @@ impl LabelSum {
     pub fn identity(&self) -> Identity {
         let has_target = (self.instance != 0) & (self.job != 0);
         let target = if has_target { self.instance.wrapping_add(self.job).max(1) } else { 0 };
-        Identity { series: SeriesId(self.series), target: TargetId(target), role: self.role }
+        Identity {
+            series: SeriesId::of_sum(self.series),
+            target: TargetId(target),
+            role: self.role,
+        }
     }
 }
 

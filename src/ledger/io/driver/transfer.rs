@@ -43,7 +43,6 @@ use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::ledger::state::held::Custody;
 use crate::ledger::state::sources::Slot;
 use crate::wire::remote_write::samples::Reading;
-use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// One request to another node. Its result must be passed to [`LedgerDriver::on_transferred`].
@@ -432,8 +431,8 @@ impl LedgerDriver {
     }
 
     /// Hashes a fixed series. The result differs between nodes with different cluster keys or hash
-    /// functions.
-    fn hash_probe(&self) -> SeriesId {
-        self.context.hasher.of(&[(b"__name__", b"up"), (b"job", &[b'j'; 100])])
+    /// functions. Nodes of earlier releases compare all 128 bits.
+    fn hash_probe(&self) -> u128 {
+        self.context.hasher.sum(&[(b"__name__", b"up"), (b"job", &[b'j'; 100])])
     }
 }
