@@ -5,6 +5,11 @@
 //! measures its duration from the promise, and the holder from its request, which is earlier;
 //! clocks may drift apart by almost 2 %. A restarted node has forgotten its promises, so it gives
 //! none until those have expired.
+//!
+//! # Limits
+//!
+//! Despite leases, a request that a paused leader has already sent can still arrive. A suspended
+//! virtual machine uses the rest of its lease when it resumes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

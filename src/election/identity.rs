@@ -2,6 +2,11 @@
 //!
 //! A rule assigns a weight or a group to matching sources, and overrides the request's parameters.
 //! Only the first matching rule applies, so that the list can be read from top to bottom.
+//!
+//! # Limits
+//!
+//! If a sender logs in and sources are identified by `auto`, the user only prefixes the name, as in
+//! `ann@prometheus-k8s-0`. A name from `highlander_source` gets no prefix.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

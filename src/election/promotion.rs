@@ -3,6 +3,11 @@
 //! The ticker calls [`GroupSnapshot::check_silence`] at every health tick, and
 //! [`GroupSnapshot::check_replacement`] every 100 ms. Both return an event for the [`GroupView`]. A
 //! promotion never loses a sample, because the ledger lets the previous source fill in.
+//!
+//! # Limits
+//!
+//! A server that restarts before it is lost stays promoted, whatever `--failback-delay` is. A new
+//! process or leader may start that delay again.
 
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::expiry::{Expiry, PauseHistory, Presence};

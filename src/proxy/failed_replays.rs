@@ -1,5 +1,12 @@
 //! State kept between retries of a replayed request: how long an endpoint has denied its source,
 //! and the remaining pieces of a split request. All replays of a group run on the same core.
+//!
+//! # Limits
+//!
+//! After a 401, 403 or 404, a standby's held samples are given up at once. The promoted source's
+//! are given up when its newest credentials fail too, so that a replica can fill in. They are
+//! retried for a minute if no replica can, or if another endpoint has accepted the promoted
+//! source's.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

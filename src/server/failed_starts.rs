@@ -10,6 +10,11 @@
 //!
 //! The count is the length of the file `failed-starts`. One system call changes a length, also on a
 //! full disk. Earlier releases ignore that file, and the folder `set-aside`.
+//!
+//! # Limits
+//!
+//! A start fails on the files only if it dies while reading them, or panics within
+//! `--health-expiry-max` plus `--hold-window`.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;

@@ -7,6 +7,11 @@
 //! Two senders with different tokens may count as one source, such as two `remote_write` entries of
 //! one Prometheus. Their tokens may belong to different tenants, and must not be swapped. A single
 //! sender never returns to an earlier token, so if a source does, its tokens are not replaced.
+//!
+//! # Limits
+//!
+//! A token is not renewed if it exceeds 8 KiB, or if its source has switched back to an earlier
+//! token within 11 minutes.
 
 use std::sync::Arc;
 

@@ -7,6 +7,13 @@
 //! | a rule's result | was running: its own evaluation had no such result |
 //! | from a failed scrape | was running, and never had the target, or has dropped it |
 //! | from a target's first or last rounds | was running, and has found the target up to a round or two minutes later, or dropped it that much earlier |
+//!
+//! # Limits
+//!
+//! * A target that the replicas found or dropped up to an interval or two minutes apart counts as
+//!   `absent`.
+//! * While the stored replica scrapes, a rule's result that it lacks counts as absent on purpose,
+//!   also if the rule has failed.
 
 use super::rounds::Interval;
 use super::series::{MINUTE_MS, Sample, neighbours, sample_at, within};

@@ -4,6 +4,11 @@
 //! `vmrange`. An endpoint that takes only remote write 1.0 gets one with custom buckets likewise,
 //! with `le`. The `_sum` then stands for the histogram's rounds, and each other series is compared
 //! with the same part of the replicas' histograms.
+//!
+//! # Limits
+//!
+//! Only a histogram that was converted to classic series is compared part by part. If a native
+//! histogram is stored as such, only its sum is compared.
 
 use super::series::{Histogram, Labels, NAME};
 

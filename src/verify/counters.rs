@@ -2,6 +2,12 @@
 //!
 //! Servers that scrape themselves as `localhost:9090` send one series with different totals. One
 //! sample of 1 000 000 in a counter that stands at 4800 would add the difference to `increase()`.
+//!
+//! # Limits
+//!
+//! A counter is known by its name: `_total`, `_count`, `_sum` or `_bucket`. Native histograms count
+//! too. A gauge of such a name that stands at another value on each replica is taken for a
+//! per-replica counter.
 
 use std::ops::Range;
 

@@ -3,6 +3,11 @@
 //! An interval that is too short makes a standby's sample look missing, and `repair` would double
 //! its round. One that is too long hides a hole. A reload from 60 s to 15 s gives both errors if
 //! one interval stands for all samples, so each time has its own.
+//!
+//! # Limits
+//!
+//! Intervals of up to two hours are recognised, and so are their changes. A hole right at such a
+//! change may go unnoticed.
 
 use std::ops::Range;
 

@@ -9,6 +9,11 @@
 //!
 //! Neither holds if the storage has a *stranger*, a series without a computed name, with the very
 //! timestamps of the missing samples: those were stored then, under another name.
+//!
+//! # Limits
+//!
+//! For a rule's result, or a target that began or ended in the hole, `repair` can check the labels
+//! only against the pair's other targets.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

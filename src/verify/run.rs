@@ -12,6 +12,10 @@
 //! * looks again at each window that it has changed or left incomplete, until it writes nothing
 //!   more. A later window's writes can prove an earlier one's, and the exit code rests on what was
 //!   read.
+//!
+//! # Limits
+//!
+//! `--dry-run` can be off by one sample per series for each window of 25 minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

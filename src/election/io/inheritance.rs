@@ -2,6 +2,11 @@
 //!
 //! The promoted source stays promoted, and all sources get time to reconnect here. Meanwhile the
 //! ledger holds the standbys' samples, as if it had been receiving them all along.
+//!
+//! # Limits
+//!
+//! After a start with `--hold-dir`, the promoted source has two intervals plus `--health-expiry` to
+//! return. A source that is identified by its connection is not recognised.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -7,6 +7,11 @@
 //!
 //! One write takes all records that have gathered, and none waits for more: at real rates they come one by one.
 //! `fallocate` helps only while the directory grows. A mapping would end the process with SIGBUS if the disk fails.
+//!
+//! # Limits
+//!
+//! If another program removes the files, new ones are written within a second. They lack the
+//! requests that are already held.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;

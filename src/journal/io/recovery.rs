@@ -3,6 +3,11 @@
 //! The newest files are read first: they show what was delivered, which then need not be loaded
 //! into memory. Each file is read up to its first incomplete record. Nothing is appended to the
 //! files of an earlier process.
+//!
+//! # Limits
+//!
+//! A record that is unreadable, or beyond `--max-groups` or `--max-sources`, is dropped, and only
+//! the log says so.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;

@@ -3,6 +3,11 @@
 //! A Prometheus that has restarted, or has just been promoted, never marks an alert as stale that
 //! it does not know. The storage would show it as firing for five more minutes, next to the same
 //! alert as pending. Writing the marker needs the labels, so these are kept, for alerts only.
+//!
+//! # Limits
+//!
+//! An alert that a restart has ended gets its stale marker only after two intervals. If its sender
+//! scrapes nothing, as vmalert does, the marker is written once that sender is lost.
 
 use std::collections::BTreeMap;
 

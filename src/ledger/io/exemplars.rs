@@ -5,6 +5,10 @@
 //! sent when that sample is stored, and discarded if that sample is. A storage refuses an exemplar
 //! that is older than the last one of its series, so exemplars are sent in the order in which their
 //! samples were stored, one request at a time.
+//!
+//! # Limits
+//!
+//! Held exemplars are not retried, and no exemplars are held while memory is short.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -3,6 +3,11 @@
 //! After all sources were silent, the first to return may have a gap that another can fill. So the
 //! previous number of sources is awaited for a while, including sources that this process has never
 //! seen: a stand-in represents them in the ranking.
+//!
+//! # Limits
+//!
+//! After a time in which no source has pushed, the first source to return waits only 30 s for
+//! others that may have the missing data.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -11,6 +11,10 @@
 //!
 //! Agents that scrape each target twice share series too, and those must be stored once. Such agents have `up` series
 //! in common, and shards have none.
+//!
+//! # Limits
+//!
+//! At most 500 000 series get the label back.
 
 use std::collections::{BTreeMap, HashMap};
 

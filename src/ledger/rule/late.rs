@@ -13,6 +13,8 @@
 //!   leader's newest sample, and 3 s beyond if the promoted source goes on without a gap.
 //! * A leader that knows no interval yet can send the first samples of a series twice when a mirror
 //!   passes it a backlog.
+//! * The promoted source's older samples, as in a backfill, are sent unless their round is stored.
+//!   The storage then decides whether it accepts them.
 
 use super::{LedgerRole, Rule};
 use crate::base::out_of_order::OutOfOrder;

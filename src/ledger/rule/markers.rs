@@ -10,6 +10,10 @@
 //! * A server that was paused makes its next scrape off schedule. If a scrape then fails, its stale
 //!   marker can be stored in place of a sample, and its `up` = 0 beside the standby's 1. The
 //!   simulated world `pauses, failed scrapes` counts both.
+//! * A sample that was lost in transit is not filled if a stale marker follows within two
+//!   intervals.
+//! * If the promoted source lacks a series after a failed scrape, the standby's sample is discarded
+//!   and the series is marked stale.
 
 use super::rounds::RelativeRound;
 use super::{Next, Rule, Verdict};

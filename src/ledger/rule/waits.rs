@@ -29,6 +29,9 @@
 //!   source's scrapes are still unknown when a wait ends, the standby's sample is stored.
 //! * A standby that was left behind is awaited again once it is within half a window of the
 //!   promoted source.
+//! * If a pair starts on an overloaded machine, a few samples of its first rounds can be listed as
+//!   `late`. If the promoted source stops just then, its last `up` = 0 can be stored, and the
+//!   storage can reject the standby's scrape of that round.
 
 use super::{Next, Rule, Waits};
 use crate::base::limits::SENDER_RETRIES_WITHIN;

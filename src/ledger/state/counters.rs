@@ -7,6 +7,11 @@
 //! source; see the [rule](crate::ledger::rule).
 //!
 //! The comparison needs no ordering or history, only one source's last value and recent increase.
+//!
+//! # Limits
+//!
+//! Only a `_total`, `_count`, `_sum` or `_bucket` series is detected, once its values have differed
+//! by over eight rounds' increase for three rounds in a row. Native histograms are not compared.
 
 use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::{Series, Stamp};

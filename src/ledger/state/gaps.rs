@@ -9,8 +9,12 @@
 //!
 //! # Limits
 //!
-//! The ledger forgets a series or a gap 11 minutes after its last sample, and keeps up to 2 million
-//! gaps per group. While there is room, it keeps them longer for a source that lags or is away.
+//! * The ledger forgets a series or a gap 11 minutes after its last sample, and keeps up to 2
+//!   million gaps per group. While there is room, it keeps them longer for a source that lags or is
+//!   away.
+//! * In a backlog that is older than 11 minutes, series that have ended can therefore be stored
+//!   twice. That happens if its source is new or was away for a day, or if the ledgers use half of
+//!   `--hold-memory`.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -6,6 +6,11 @@
 //!
 //! A series whose timestamps match its target's scrapes uses the interval of that `up`. Any other
 //! series of the target has its *own timestamps*, as cAdvisor's samples and rule results do.
+//!
+//! # Limits
+//!
+//! In its first rounds, any series can be taken for one with its own timestamps. A single lost
+//! sample of such a series is neither filled nor counted.
 
 /// The unit of distances, which have [`DISTANCE_BITS`] bits: up to 13 minutes. Whole seconds, and
 /// one and a half times those, are exact.

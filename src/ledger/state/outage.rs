@@ -13,6 +13,10 @@
 //! A group of 1.5 million series holds 750 requests for each round. Retrying each every 5 s would keep
 //! a core busy, and flood a storage that is down. So in an outage the retries take turns, at
 //! [`RETRIED_SAMPLES_PER_MS`]. The first success ends the outage, and with it the wait for a turn.
+//!
+//! # Limits
+//!
+//! If an outage ends just as a probe is sent, the probe's series loses its waiting fills.
 
 use crate::base::limits::SENDER_LAG_MAX;
 use crate::base::time::Millis;

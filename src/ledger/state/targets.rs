@@ -8,6 +8,11 @@
 //! running at all.
 //!
 //! A target also keeps its name and its fills, for the [survey](crate::ledger::reports::survey).
+//!
+//! # Limits
+//!
+//! A target with several `up` series is filled if one of its scrapes fails. With eight or more `up`
+//! series, it is filled series by series.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

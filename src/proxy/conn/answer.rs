@@ -2,6 +2,10 @@
 //!
 //! A response that has arrived complete and has no connection headers is passed on verbatim in one
 //! write. Longer responses are streamed, never buffered whole.
+//!
+//! # Limits
+//!
+//! Our own 204 for a request of remote write 2.0 counts the whole request as written.
 
 use monoio::buf::{IoBuf, IoBufMut as _};
 

@@ -9,6 +9,10 @@
 //! hanging disk blocks whichever writes first, usually the thread.
 //!
 //! [`QueueEngine`] is the work that both do under the lock.
+//!
+//! # Limits
+//!
+//! A slow disk blocks an event loop for one write every 10 s.
 
 use std::fmt;
 use std::path::Path;

@@ -5,6 +5,11 @@
 //! Segment files are reused. Leftover records have lower numbers than the segment, and an empty
 //! frame marks the end of the new ones. So leftover records don't count as damage, but any other
 //! bytes after the end do.
+//!
+//! # Limits
+//!
+//! A damaged region is skipped and counted only after ten failed reads from a disk that otherwise
+//! works.
 
 use std::io;
 

@@ -2,6 +2,11 @@
 //!
 //! A client may write anything into this header, and each proxy only appends to it. So it is read
 //! from the end, as far as trusted proxies have written it.
+//!
+//! # Limits
+//!
+//! Only the last 32 entries are searched for an untrusted address. After an entry such as
+//! `unknown`, the client is taken to be the proxy that wrote that entry.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -8,6 +8,11 @@
 //!
 //! The sender's request alone decides, even if an endpoint replaces its path or a header. Otherwise a
 //! reload of the endpoints would move sources into other groups.
+//!
+//! # Limits
+//!
+//! A tenant that is named in several ways has those names joined with `&`. A result above 256 bytes
+//! is shown as `/hash/` and 32 hex digits. A tenant in the endpoint's configuration does not count.
 
 use std::borrow::Cow;
 

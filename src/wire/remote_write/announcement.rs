@@ -4,6 +4,12 @@
 //! `Content-Encoding` as snappy. Remote read has the same type and encoding as a write, and so may
 //! OTLP and Loki pushes, which must not be held or filtered. So a head that names neither its
 //! version nor its encoding counts as remote write only at a path that accepts nothing else.
+//!
+//! # Limits
+//!
+//! A request without `Content-Type` and `Content-Encoding` is remote write 1.0 if its path ends
+//! with `/api/v1/write`, `/api/v1/push`, `/api/v1/receive`, `/api/v1/remote_write` or
+//! `/api/prom/push`.
 
 use super::protocol::Protocol;
 use super::write_request::VICTORIA_METRICS_VERSION_HEADER;

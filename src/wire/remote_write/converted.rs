@@ -10,9 +10,10 @@
 //!
 //! # Limits
 //!
-//! Each endpoint remembers its last 500 000 to a million converted series. If the sender has both
-//! forms of a histogram, the first scrape can be written twice, and turning one form off can leave
-//! a stale marker in place of one round.
+//! * Each endpoint remembers its last 500 000 to a million converted series. If the sender has both
+//!   forms of a histogram, the first scrape can be written twice, and turning one form off can
+//!   leave a stale marker in place of one round.
+//! * A vanished bucket gets no stale marker, nor does a histogram that ends right after a restart.
 
 use std::collections::HashMap;
 use std::sync::Arc;

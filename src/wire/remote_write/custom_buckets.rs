@@ -3,6 +3,11 @@
 //! Remote write 1.0 has no custom buckets: a storage would read them as exponential ones, with
 //! wrong bounds. Prometheus derives such histograms from classic ones, so converting back loses
 //! nothing.
+//!
+//! # Limits
+//!
+//! Classic series have no reset hint, so a gauge histogram with custom buckets looks like a
+//! counter. Other histograms keep their hint.
 
 use super::error::BodyError;
 use super::protobuf::{FieldValue, Fields, ProtobufError, take_varint};

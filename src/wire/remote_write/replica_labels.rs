@@ -4,7 +4,12 @@
 //! different value in each replica. A scraped series may have a label of the same name, which must
 //! be kept. So the [reader](super::samples) leaves out all values and counts them. Only a request
 //! with a value other than its sender's is walked a second time, here. The rest of a request is
-//! unchanged, though version 2 may keep a symbol that no series refers to any more.
+//! unchanged.
+//!
+//! # Limits
+//!
+//! In remote write 2.0, the name and the value of a removed label may remain, unused, in the symbol
+//! table.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -6,6 +6,11 @@
 //!
 //! A part is a range of *items*: samples, histograms, metadata of 1.0, and series without a sample or
 //! histogram. So even one long series can be halved. Exemplars go with the last item of their series.
+//!
+//! # Limits
+//!
+//! In version 1.0, a native histogram's stale marker becomes a plain one, or VictoriaMetrics would
+//! store a count of 0.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;

@@ -16,8 +16,12 @@
 //!
 //! # Limits
 //!
-//! A transfer carries no scrape history. The receiver therefore fills the next round or two series
-//! by series, and not scrape by scrape.
+//! * A transfer carries no scrape history. The receiver therefore fills the next round or two
+//!   series by series, and not scrape by scrape.
+//! * If a follower can't reach a new leader for a `--hold-window`, the held samples that only this
+//!   follower has are dropped.
+//! * If the storage does not answer within 5 s before a transfer, those samples are sent again.
+//! * A backfill or a follower's held samples can be dropped if they are older than the stored ones.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

@@ -1,5 +1,10 @@
 //! Periodic work of a ledger: follows the election and leadership, expires old state, and publishes
 //! its status.
+//!
+//! # Limits
+//!
+//! A standby's unreadable body is forwarded only if that standby is promoted within one
+//! `--hold-window`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
