@@ -2,6 +2,14 @@
 //!
 //! [`crate::config`] parses the values. Keeping that out of here lets it report all faults of a
 //! command line at once, not only the first.
+//!
+//! # To add a flag
+//!
+//! A flag is a field with a doc comment in this file, and a line in `KEYS` in `src/config/keys.rs`,
+//! which also makes it a key of the configuration file. `src/config.rs` parses and validates its
+//! value. Describe the flag in `docs/configuration.md` and list its key in the chart's
+//! `_helpers.tpl`: tests compare both. `src/server/changes.rs` must say whether a reload can change
+//! it.
 
 mod comparison;
 mod completions;

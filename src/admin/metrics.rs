@@ -9,6 +9,8 @@
 //!
 //! Labels are groups, sources, cores and endpoints, which are bounded; never a series or a client's
 //! port.
+//!
+//! List each metric in `docs/metrics.md`: a test compares that page with the exported metrics.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -2,6 +2,15 @@
 //!
 //! The listener has threads of its own and reads only shared state, so it answers when a core
 //! hangs. It forwards nothing. It starts before the node does: a long start must not fail a liveness probe.
+//!
+//! `faults.rs` finds the faults that the status reports. `reporter.rs` exchanges reports and losses
+//! with the other nodes, and `summary.rs` builds the top of the page.
+//!
+//! # To add a field to the status
+//!
+//! Its type goes into `document.rs`, and its value into `status.rs`, or into `summary.rs` for the
+//! top of the page. `page.html` and `src/ctl/table.rs` show it. A ledger's values reach the status
+//! through `LedgerStatus`, and values from other nodes through `report.rs` and `overview.rs`.
 
 pub mod actions;
 mod command;

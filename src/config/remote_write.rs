@@ -3,6 +3,14 @@
 //! An entry can be copied from Prometheus as it is. Keys that only concern the sending Prometheus
 //! are ignored with a warning. Keys that can't be honoured are rejected with a reason, so that
 //! a copied section never stores other data than it says.
+//!
+//! # To add a key
+//!
+//! A key of an endpoint is a name in `KEYS` in this file, which reads it into the endpoint's
+//! settings (`src/config/endpoint.rs`). A key that matters while requests are sent also needs a
+//! field of `Endpoint` in `src/upstream/endpoint.rs`. `src/server/endpoint_registry.rs` builds that
+//! running endpoint from the settings, also at a reload. List the key in `docs/configuration.md`
+//! and the chart's `_endpoints.tpl`, and add a bad value to `tests/config/bad`.
 
 use super::endpoint::EndpointSetting;
 use super::faults::Faults;

@@ -8,6 +8,12 @@
 //!
 //! The clouds' SDKs are not used: each brings a second runtime and some hundred crates, for a few requests
 //! whose form has not changed in years.
+//!
+//! # To add a kind of credential
+//!
+//! A credential that an issuer renews needs a variant of `Issuer` in `setting.rs`, its keys in
+//! `src/config/issuer.rs`, and a fetcher that `io/renewer.rs` calls. A static credential needs only
+//! `src/config/authorization.rs`. The chart lists all keys in `_endpoints.tpl`.
 
 pub mod aws_profiles;
 pub mod credential;

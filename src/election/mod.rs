@@ -14,6 +14,9 @@
 //! * [`tenant_hints`]: sources whose credentials or URLs differ, which may be two tenants.
 //! * [`refusals`]: requests that were answered 503.
 //! * [`seat_history`], [`lost_standby`]: detect flapping, and the loss of the last standby.
+//!
+//! `PauseHistory::lost_after` in `expiry.rs` computes when a source is lost. `promotion.rs` turns
+//! that into an event, and `GroupView::step` applies the event.
 
 pub mod clock_offset;
 pub mod codec;

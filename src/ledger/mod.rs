@@ -25,6 +25,16 @@
 //! A series holds about one `--hold-window` of samples. In a longer outage the senders get 503 and
 //! keep the backlog themselves.
 //!
+//! The rule decides as if time were free. Four files bound what it can cost the promoted source:
+//!
+//! * `rule/waits.rs` makes every deadline, from the arrival of a request.
+//! * `group_ledger/overtaking.rs` ends the wait at that deadline, or when the promoted source is a
+//!   window ahead, whatever the rule says.
+//! * `group_ledger/failures.rs` retries, forgets or gives up samples that got a 5xx or a 429, with
+//!   a pause for each request.
+//! * `group_ledger/admission.rs` decides about a 503 without asking the rule. Its `hindrance` lists
+//!   each reason to refuse the promoted source, and what ends it.
+//!
 //! # Rejected alternatives
 //!
 //! Acknowledging a standby's requests for as long as the storage is down would exhaust any amount

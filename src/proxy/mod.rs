@@ -23,6 +23,20 @@
 //!
 //! The [`ticker`] thread wakes the cores every 100 ms, and has the election check each group
 //! against the history in its [`group_monitor`].
+//!
+//! # Where to find what
+//!
+//! * `serve_request` in `conn.rs` reads the head, checks the login, and identifies source and
+//!   group. With `--replica-labels`, `conn/replicas.rs` identifies the sender by the labels in its
+//!   body.
+//! * `follow_route` in `conn.rs` decides the route from the view, once. `conn/relay.rs` relays a
+//!   request if another node leads. `conn/forward.rs` forwards it without decoding if its source is
+//!   alone, or if it is not remote write.
+//! * `src/ledger/io/driver.rs` takes a decoded request. The result of sending returns to the ledger
+//!   through `src/upstream/outcome.rs` and `src/ledger/attempt.rs`.
+//! * `src/wire/http/reply.rs` lists all reasons for refusing a request. Sizes are checked in
+//!   `src/wire/http/head.rs`, by `read_body` in `conn.rs`, by `read_chunks` in `source_stream.rs`,
+//!   and by `DiskQueue::add_to_batch`.
 
 pub mod acceptor;
 pub mod authenticator;

@@ -11,6 +11,9 @@
 //! | [`exchange`] | one request and the head of its response, over a pooled [`conn`] |
 //!
 //! The result of each attempt is an [`outcome::Outcome`].
+//!
+//! `WriteStatus` in `src/wire/http/answer.rs` defines what each response means, and
+//! `src/queue/io/sender/attempts.rs` says what a queue does after an attempt.
 
 pub mod conn;
 pub mod delivery;

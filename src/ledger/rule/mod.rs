@@ -29,6 +29,12 @@
 //! The rule uses the scrapes that a source has sent, not the stored `up`. What is stored is known
 //! only after the endpoints respond, so each stale marker would wait for a round trip, and a
 //! catch-up would take twice as many round trips.
+//!
+//! # To add an outcome
+//!
+//! A new outcome for a sample is a variant of `Next`, where `Goes` means stored or filled, and
+//! `Waits` means held. `group_ledger/dispatch.rs` carries it out. Its counter belongs in
+//! `state/counts.rs`, whose `missed` feeds status and metrics.
 
 pub mod fast_path;
 mod late;
