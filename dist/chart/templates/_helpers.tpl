@@ -73,24 +73,32 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end -}}
 
 {{/*
+The value of `podAntiAffinity` that applies. The API server refuses two constraints of one kind, so beside a user's own
+for machines, `auto` can't add its own, and keeps the pods apart as `hard` does.
+*/}}
+{{- define "highlander.apart" -}}
+{{- $rule := toString .Values.podAntiAffinity -}}
+{{- range .Values.topologySpreadConstraints -}}
+{{- if and (eq $rule "auto") (eq (toString .topologyKey) "kubernetes.io/hostname") (eq (toString .whenUnsatisfiable) "DoNotSchedule") -}}
+{{- $rule = "hard" -}}
+{{- end -}}
+{{- end -}}
+{{- $rule -}}
+{{- end -}}
+
+{{/*
 The pods' topology spread constraints: the user's, and those of `podAntiAffinity: auto`. An anti-affinity can't say
 "apart wherever there are several machines": a required one leaves a pod pending, and a preferred one may be outvoted.
 */}}
 {{- define "highlander.spread" -}}
 {{- $all := .Values.topologySpreadConstraints | default list -}}
-{{- if and (eq (toString .Values.podAntiAffinity) "auto") (not (hasKey (.Values.affinity | default dict) "podAntiAffinity")) -}}
+{{- if and (eq (include "highlander.apart" .) "auto") (not (hasKey (.Values.affinity | default dict) "podAntiAffinity")) -}}
 {{- $machines := dict "maxSkew" 1 "topologyKey" "kubernetes.io/hostname" "whenUnsatisfiable" "DoNotSchedule" -}}
 {{- /* Otherwise a tainted control plane counts as an empty machine, for which the second pod waits. */ -}}
 {{- if semverCompare ">=1.26-0" .Capabilities.KubeVersion.Version -}}
 {{- $_ := set $machines "nodeTaintsPolicy" "Honor" -}}
 {{- end -}}
 {{- $added := list $machines -}}
-{{- /* The API server refuses a second constraint of the same kind. */ -}}
-{{- range $all -}}
-{{- if and (eq (toString .topologyKey) $machines.topologyKey) (eq (toString .whenUnsatisfiable) "DoNotSchedule") -}}
-{{- $added = list -}}
-{{- end -}}
-{{- end -}}
 {{- /* Any constraint turns off the scheduler's own preference for different zones. */ -}}
 {{- if not $all -}}
 {{- $added = append $added (dict "maxSkew" 1 "topologyKey" "topology.kubernetes.io/zone" "whenUnsatisfiable" "ScheduleAnyway") -}}

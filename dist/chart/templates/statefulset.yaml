@@ -56,9 +56,9 @@ spec:
       {{- end }}
       {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "highlander.selector" . | fromYaml)) }}
       {{- $affinity := dict }}
-      {{- if eq (toString .Values.podAntiAffinity) "soft" }}
+      {{- if eq (include "highlander.apart" .) "soft" }}
       {{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $apart))) }}
-      {{- else if not (has (toString .Values.podAntiAffinity) (list "auto" "none")) }}
+      {{- else if not (has (include "highlander.apart" .) (list "auto" "none")) }}
       {{- $_ := set $affinity "podAntiAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" (list $apart)) }}
       {{- end }}
       {{- range $kind, $rules := .Values.affinity }}

@@ -175,7 +175,7 @@ fn pods_are_spread_unless_the_values_place_them() {
     for (value, keys, rules) in [
         ("cores=1", &[machine, zone][..], &[][..]),
         (&own("rack"), &["rack", machine], &[]),
-        (&own(machine), &[machine], &[]),
+        (&own(machine), &[machine], &["requiredDuringSchedulingIgnoredDuringExecution"]),
         ("podAntiAffinity=hard", &[], &["requiredDuringSchedulingIgnoredDuringExecution"]),
         ("podAntiAffinity=soft", &[], &["preferredDuringSchedulingIgnoredDuringExecution"]),
         ("podAntiAffinity=none", &[], &[]),
