@@ -12,12 +12,13 @@ import traceback
 
 from scenes import SCENES
 from stage import Failure, Stage, say, show, wait, wait_ready
-from storage import INTERVAL, Count
+from storage import INTERVAL, SERIES, TARGETS, Count
 
 # A scene answers for the scrapes of this many seconds after its last step. The pause also lets a
 # new pod receive its copies: a cluster protects against one failure at a time.
 AFTERMATH = 3 * INTERVAL
-COLUMNS = "{:22} {:>7} {:>6} {:>9} {:>7} {:>7} {:>9} {:>6} {:>7}  {}"
+COLUMNS = "{:22} {:>7} {:>6} {:>9} {:>7} {:>7} {:>9} {:>5} {:>6} {:>7}  {}"
+BLANK = "-" * len(Count._fields)
 
 
 def main():
@@ -37,7 +38,7 @@ def main():
     rows = [judge(stage, *it) for it in played]
     if arguments.api_server:
         status, seconds = arguments.api_server
-        rows.insert(0, ["api-server", seconds, *"-" * 7, "FAILED" if status else "passed"])
+        rows.insert(0, ["api-server", seconds, *BLANK, "FAILED" if status else "passed"])
     print("\n" + COLUMNS.format("scene", "seconds", *Count._fields[:-1], "delay s", "result"))
     for row in rows:
         print(COLUMNS.format(*row))
@@ -64,7 +65,8 @@ def play(stage, name):
         seconds, span = round(time.time() - began), None
         if stage.judged_from:
             until = time.time() + AFTERMATH
-            wait("the storage has caught up", lambda: stage.storage.has_all_after(until))
+            wait("the storage and the twins have caught up", lambda: all(
+                stage.storage.has_all_after(until, place) for place in stage.storage.samples))
             span, stage.judged_from = (stage.judged_from, until), until
             say(stage.storage.count(*span))
         return seconds, span, remark
@@ -79,13 +81,17 @@ def play(stage, name):
 def judge(stage, name, seconds, span, remark):
     """Returns a scene's row of the table."""
     if isinstance(remark, Exception):
-        return [name, seconds, *"-" * 7, "FAILED: " + str(remark).partition("\n")[0][:100]]
+        return [name, seconds, *BLANK, "FAILED: " + str(remark).partition("\n")[0][:100]]
     count = stage.storage.count(*span) if span else None
-    may_lose = SCENES[name].may_lose
-    if count and not may_lose and (count.missing or count.doubled or count.reordered):
-        return [name, seconds, *count, "FAILED: the storage differs from the twins"]
-    words = ["passed", remark, may_lose and "may lose rounds"]
-    return [name, seconds, *(count or "-" * 7), "; ".join(filter(None, words))]
+    allowed = SCENES[name].allowed
+    # One request in flight may come again, and it has at most two rounds of each series.
+    rounds = {"missing": 0, "doubled": 0, "reordered": 0, "alien": 0, "resent": 2} | allowed
+    for column, most in rounds.items():
+        if count and getattr(count, column) > most * TARGETS * SERIES:
+            return [name, seconds, *count, f"FAILED: too many are {column}"]
+    limits = ", ".join(f"{most * TARGETS * SERIES} {column}" for column, most in allowed.items())
+    words = ["passed", remark, limits and f"may have {limits}"]
+    return [name, seconds, *(count or BLANK), "; ".join(filter(None, words))]
 
 
 sys.exit(main())

@@ -13,18 +13,19 @@ import time
 
 from stage import (SELECTOR, apply, attempt, get, is_ready, name_of, pods, require, say,
                    set_storage_password, sh, show, uids, wait, wait_ready)
+from storage import INTERVAL
 
-Scene = collections.namedtuple("Scene", "play installs may_lose")
+Scene = collections.namedtuple("Scene", "play installs allowed")
 SCENES = {}
 PODS = "highlander-0", "highlander-1"
 # CoreDNS keeps an answer for this many seconds: see `cluster`.
 DNS_CACHE = 30
 
 
-def scene(installs=False, may_lose=False):
-    """Registers a scene. A missing, doubled or reordered round fails it unless it `may_lose`."""
+def scene(installs=False, **allowed):
+    """Registers a scene. `allowed` names the rounds of each series that may be wrong, by column."""
     def register(play):
-        SCENES[play.__name__.replace("_", "-")] = Scene(play, installs, may_lose)
+        SCENES[play.__name__.replace("_", "-")] = Scene(play, installs, allowed)
     return register
 
 
@@ -134,7 +135,7 @@ def evict_both(stage):
     wait_ready(replaced=old)
 
 
-@scene(may_lose=True)
+@scene(missing=1, doubled=1, reordered=1)
 def delete_both(stage):
     old = uids()
     sh(f"kubectl delete pod -l {SELECTOR}")
@@ -159,8 +160,9 @@ def scale_to_3_and_back(stage):
     stage.upgrade("--set replicas=2")
 
 
-@scene(may_lose=True)
+@scene(missing=2, doubled=2, reordered=2)
 def scale_to_1_and_back(stage):
+    """A single pod is no cluster, so nothing is handed over, and each step may cost a round."""
     stage.upgrade("--set replicas=1", 1)
     time.sleep(20)
     stage.upgrade("--set replicas=2")
@@ -184,7 +186,8 @@ def rotated_password(stage):
     return change_password(stage, stage.storage.passwords)
 
 
-@scene(may_lose=True)
+# The kubelet brings a changed Secret within 90 s.
+@scene(missing=90 // INTERVAL + 1)
 def revoked_password(stage):
     """The storage refuses the old password at once, long before the kubelet brings the new one."""
     return change_password(stage, set())
@@ -274,7 +277,7 @@ def upgrade(stage):
     require(show(version) != before, "the pods still run the earlier program")
 
 
-@scene(installs=True, may_lose=True)
+@scene(installs=True, missing=1, doubled=1, reordered=1)
 def upgrade_pending(stage):
     """The defaults of 1.1.0 leave a pod pending on one machine. The manual has the way out."""
     # The only running pod need not wait 40 s for a peer that never comes.

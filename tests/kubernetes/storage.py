@@ -2,7 +2,7 @@
 
 Each Prometheus replica pushes through Highlander to the storage, and directly to its twin. A round
 is one scrape of one series. The storage must have each round that either twin has, once and in
-order. The judge never asks Highlander.
+order, and no sample that neither has. The judge never asks Highlander.
 """
 import base64
 import collections
@@ -14,8 +14,8 @@ PORT = 8428
 # A short scrape interval gives even the quickest scene several rounds.
 INTERVAL, TARGETS, SERIES = 5, 4, 3
 
-Sample = collections.namedtuple("Sample", "series time arrival")
-Count = collections.namedtuple("Count", "stored twins missing doubled reordered resent delay")
+Sample = collections.namedtuple("Sample", "series time value arrival")
+Count = collections.namedtuple("Count", "stored twins missing doubled reordered alien resent delay")
 
 
 class Storage(http.server.ThreadingHTTPServer):
@@ -41,6 +41,8 @@ class Storage(http.server.ThreadingHTTPServer):
             return since <= at < until
 
         twins = self.samples["a"] + self.samples["b"]
+        known = {it[:3] for it in twins}
+        alien = sum(is_inside(it.time) and it[:3] not in known for it in self.samples["storage"])
         stored = missing = doubled = reordered = resent = delay = 0
         for series in {it.series for it in twins}:
             times = []
@@ -54,23 +56,28 @@ class Storage(http.server.ThreadingHTTPServer):
                     reordered += it.time < max(times, default=0)
                     delay = max(delay, it.arrival - it.time)
                 times.append(it.time)
-            scraped = sorted(it.time for it in twins if it.series == series and is_inside(it.time))
-            missing += len(missing_rounds(scraped, times))
+            scraped = [[it.time for it in self.samples[twin] if it.series == series]
+                       for twin in "ab"]
+            missing += missing_rounds(scraped, sorted(times), is_inside)
             doubled += sum(map(is_inside, doubled_rounds(sorted(times))))
         sizes = "/".join(str(sum(is_inside(it.time) for it in self.samples[twin])) for twin in "ab")
-        return Count(stored, sizes, missing, doubled, reordered, resent, round(delay))
+        return Count(stored, sizes, missing, doubled, reordered, alien, resent, round(delay))
 
 
 # The replicas scrape at different offsets. At a failover, one step between stored samples may
 # therefore be half an interval shorter or longer, which both functions below allow.
 
-def missing_rounds(scraped, stored):
-    missing = [0]
-    for at in scraped:
+def missing_rounds(scraped, stored, is_inside):
+    """Counts the rounds that the storage lacks. `scraped` has the times of each twin."""
+    uncovered = [0]
+    for at in sorted(filter(is_inside, sum(scraped, []))):
         is_covered = any(abs(at - other) < 0.8 * INTERVAL for other in stored)
-        if not is_covered and at - missing[-1] > 0.95 * INTERVAL:
-            missing.append(at)
-    return missing[1:]
+        if not is_covered and at - uncovered[-1] > 0.95 * INTERVAL:
+            uncovered.append(at)
+    # Long steps don't add up: after a failover and back, the storage has as many rounds as a twin.
+    shortfall = min(sum(map(is_inside, it)) for it in scraped) - sum(map(is_inside, stored))
+    # The edges of a span and one failover can each hide a round.
+    return max(len(uncovered) - 1, shortfall - 2)
 
 
 def doubled_rounds(stored):
@@ -108,18 +115,21 @@ class Handler(http.server.BaseHTTPRequestHandler):
                 return self.answer(503)
             if storage.passwords and password not in storage.passwords:
                 return self.answer(401)
-        storage.samples[place].extend(list(samples_of(body)))
+        storage.samples[place].extend(list(samples_of(body, is_twin=place != "storage")))
         self.answer(204)
 
 
-def samples_of(body):
+def samples_of(body, is_twin):
     """Yields the targets' samples in a remote write request, without stale markers."""
     for series in messages(unsnappy(body), 1):
         labels = {it[1]: it[2] for it in (dict(fields(label)) for label in messages(series, 1))}
+        if is_twin:
+            del labels[b"prometheus_replica"]
         for sample in (dict(fields(it)) for it in messages(series, 2)):
+            value, = struct.unpack("<d", sample.get(1, bytes(8)))
             # A stale marker is a NaN, which fails the comparison.
-            if labels[b"__name__"] == b"work_total" and struct.unpack("<d", sample[1])[0] >= 0:
-                yield Sample((labels[b"instance"], labels[b"n"]), sample[2] / 1000, time.time())
+            if labels[b"__name__"] == b"work_total" and value >= 0:
+                yield Sample(tuple(sorted(labels.items())), sample[2] / 1000, value, time.time())
 
 
 def messages(data, number):
