@@ -7,7 +7,7 @@
 //!
 //! Only a group's leader tracks its standbys, and a new leader starts from nothing. So if a leader
 //! and a replica die together, no node reports that replica. The alert `HighlanderNoStandby` covers
-//! that case.
+//! that case. If three sources end one after the other, the first is never reported.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

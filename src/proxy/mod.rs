@@ -17,9 +17,9 @@
 //! records each request that is held or sent. A separate thread
 //! [writes](crate::journal::io::writer) the files.
 //!
-//! A request reads the group's published [view](crate::election::group_view) without a lock. It borrows its group's
-//! ledger, and with `--replica-labels` their values, through a [lock that no event loop sleeps
-//! on](crate::runtime::core_lock). `docs/performance.md` describes all that the cores share.
+//! A request reads the group's published [view](crate::election::group_view) without a lock. It
+//! borrows its group's ledger through a [lock that no event loop sleeps
+//! on](crate::runtime::core_lock). `docs/architecture.md` describes all that the cores share.
 //!
 //! The [`ticker`] thread wakes the cores every 100 ms, and has the election check each group
 //! against the history in its [`group_monitor`].

@@ -6,8 +6,8 @@
 //!
 //! # Limits
 //!
-//! Intervals of up to two hours are recognised, and so are their changes. A hole right at such a
-//! change may go unnoticed.
+//! Intervals of up to an hour are recognised, and changes to one of up to 15 minutes. A hole right
+//! at such a change may go unnoticed.
 
 use std::ops::Range;
 

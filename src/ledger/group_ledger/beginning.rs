@@ -19,8 +19,6 @@
 //! * A gap under 6 s is not filled, and leaves a note.
 //! * A fill that the storage rejects counts as stored, although Prometheus drops that whole
 //!   request. That leaves a note too.
-//! * Over 500 further seeds, 2 % of rounds are missing in the simulated world `cluster, empty
-//!   nodes`.
 
 use crate::base::limits::{SENDER_BACKLOG_MAX, SENDER_LAG_MAX};
 use crate::base::time::UnixMillis;
