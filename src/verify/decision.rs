@@ -10,7 +10,7 @@ use super::rounds::{Pick, Surplus, is_same_value, surplus};
 use super::scrapes::Scrapes;
 use super::selector::Selector;
 use super::senders::Sender;
-use super::series::{Labels, Sample, within};
+use super::series::{Labels, Sample, UP, within};
 use super::tally::{Reason, Tally};
 use super::view::{Paired, View};
 use super::{counters, holes};
@@ -21,6 +21,8 @@ pub struct Decider<'d> {
     pub scrapes: &'d Scrapes,
     pub window: Range<i64>,
     pub now: i64,
+    /// Whether a replica has failed, and is left out.
+    pub lacks_replica: bool,
 }
 
 /// The samples to write into one series, in the order of time.
@@ -96,9 +98,13 @@ impl<'d> Decider<'d> {
         fills
     }
 
-    /// The window before may have chosen another replica, and left its last round to this one.
+    /// The window before may have chosen another replica, and left its last round to this one. That
+    /// round then has an uncovered sample in this window, and only for such a series has the reader
+    /// looked far enough back.
     fn span_to_fill(&self, series: &Paired) -> Range<i64> {
-        let overlap = if self.job.mode == Mode::Repair { series.interval().0 } else { 0 };
+        let looks_back =
+            self.job.mode == Mode::Repair && series.uncovered(&self.window).next().is_some();
+        let overlap = series.interval.filter(|_| looks_back).map_or(0, |it| it.0);
         self.job.span.start.max(self.window.start - overlap)..self.window.end
     }
 
@@ -116,10 +122,14 @@ impl<'d> Decider<'d> {
         let of_counter =
             counters::objections(name.metric(), series, missing, near, is_scrape_stored);
         let both = prover.objections(name, series, missing).into_iter().zip(of_counter);
-        both.map(|(of_proof, of_counter)| {
-            of_counter.filter(|it| it.is_on_purpose()).or(of_proof).or(of_counter)
-        })
-        .collect()
+        // The absent replica's scrape may be good, and this run may have written its samples.
+        let is_doubtful_up = self.lacks_replica && series.origins[0].labels.metric() == UP;
+        both.zip(missing)
+            .map(|((of_proof, of_counter), pick)| {
+                let of_up = (is_doubtful_up && pick.sample.value == 0.0).then_some(Reason::MayBeUp);
+                of_counter.filter(|it| it.is_on_purpose()).or(of_proof).or(of_counter).or(of_up)
+            })
+            .collect()
     }
 
     fn count_samples(&self, series: &Paired, tally: &mut Tally) {

@@ -240,6 +240,11 @@ fn describe(reason: Reason) -> (&'static str, &'static str) {
             "failed_scrape",
             "of rounds for which the storage has another replica's failed scrape, with up = 0.",
         ),
+        Reason::MayBeUp => (
+            "may_be_up",
+            "with up = 0, because the replica that was left out may have a good scrape. Repair \
+             again when it is back, or without its --replica.",
+        ),
         Reason::OtherCounter => (
             "other_counter",
             "of counters that only another replica has, with values that don't lie between the stored ones.",

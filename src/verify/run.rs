@@ -219,7 +219,8 @@ impl Run<'_> {
         }
         let scrapes = Scrapes::of(views, sender);
         reader.scrapes = Some(&scrapes);
-        let decider = Decider { job, sender, scrapes: &scrapes, window: window.clone(), now };
+        let (window, lacks_replica) = (window.clone(), !self.report.unreachable.is_empty());
+        let decider = Decider { job, sender, scrapes: &scrapes, window, now, lacks_replica };
         let (mut at, mut up_writes, mut up_written) = (0, Vec::new(), Vec::new());
         while at < selected.len() {
             let parts = selected.len();

@@ -42,8 +42,9 @@ pub enum Reason {
     SharedName,
     EntriesDiffer,
     FailedScrape,
+    /// An `up` = 0, while a replica that may have a good scrape is left out.
+    MayBeUp,
     OtherCounter,
-
     InexactHistogram,
     Dropped,
     /// The scrape or evaluation that counts for the round lacks the series.

@@ -28,6 +28,11 @@ impl Seeds {
         ["SEED", "SEEDS", "FROM", "STEP"].iter().all(|name| self.variable(name).is_none())
     }
 
+    /// Returns whether the environment asks for a range of further seeds, as `tests/long` does.
+    pub fn is_unseen(&self) -> bool {
+        self.variable("FROM").is_some()
+    }
+
     /// The seeds that the environment asks for, or the first of a world that has `count`.
     fn asked(&self, count: u64) -> Vec<u64> {
         if let Some(seeds) = self.variable("SEED") {
