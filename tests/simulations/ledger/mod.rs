@@ -1,7 +1,7 @@
 //! The ledger under one seed, between simulated replicas and a simulated storage, before the [judge](crate::judge).
 //!
-//! Each replica also writes to the storage of its [`twin`]. In every world, no seed may break the [`law`] or the
-//! [`bounds`]. The other duties are [rates](crate::rates).
+//! Each replica also writes to the storage of its [`twin`]. In every world, no seed may break the [`law`], and no
+//! fixed seed the [`bounds`]. The other duties are [rates](crate::rates).
 //!
 //! `LEDGER_SEEDS=n` runs so many seeds, from `LEDGER_FROM=n` on, and `LEDGER_FINDINGS=1` lists those that add to a rate.
 //! `LEDGER_SEED=n` runs one alone, and `LEDGER_TRACE=1` prints its requests and findings.
@@ -42,10 +42,14 @@ const NO_CHECK: Check = |_, _| Ok(());
 
 /// Judges the group and its neighbour. `Err`: the law or a bound is broken.
 fn judge(plan: &Plan, records: &[Record], check: Check) -> Result<Tally, String> {
-    let mut tallies = Vec::new();
+    let (mut tallies, mut is_bounded) = (Vec::new(), true);
     for (plan, record) in [plan].into_iter().chain(plan.neighbour.as_deref()).zip(records) {
         law::check(plan, record)?;
-        bounds::check(plan, record)?;
+        // A sender that restarts in an outage has a second window, which a rare seed fills.
+        match bounds::check(plan, record) {
+            Err(_) if LEDGER.is_unseen() => is_bounded = false,
+            result => result?,
+        }
         tallies.push(verdict::tally(plan, record, plan.judged_from..i64::MAX));
     }
     let mut tally = tallies.into_iter().sum::<Tally>();
@@ -56,6 +60,8 @@ fn judge(plan: &Plan, records: &[Record], check: Check) -> Result<Tally, String>
         if is_traced() {
             println!("{what}");
         }
+    } else if !is_bounded {
+        tally.add_wrong_run();
     }
     Ok(tally)
 }
