@@ -152,6 +152,8 @@ impl Reader<'_> {
                 }
                 None => next.filter(|_| self.may_have_hole(view, series)),
             };
+            let needed =
+                |it| needed(it).max(self.is_slow_target(it).then_some(WIDER_MARGINS_MS[0]));
             let needs = view.series.values().filter_map(|it| Some((it, needed(it)?)));
             let (series, margins): (Vec<_>, Vec<_>) = needs.filter(|it| it.1 > margin).unzip();
             let Some(wider) = margins.into_iter().max() else { break };
@@ -169,6 +171,15 @@ impl Reader<'_> {
                 .or_else(|| Interval::of(series.stored.iter().map(|it| it.time)));
         }
         Ok(())
+    }
+
+    /// Returns whether this is the `up` of a target that may be scraped too seldom for the first
+    /// margin. All its series depend on its scrapes, so it is read widely even without a hole.
+    fn is_slow_target(&self, series: &Paired) -> bool {
+        let interval = series.interval.or_else(|| Some(series.likely_interval(self.sender)?.0));
+        self.scrapes.is_none()
+            && series.own.iter().any(|it| !within(it, &self.window).is_empty())
+            && interval.is_none_or(|it| 2 * it.0 > MARGIN_MS)
     }
 
     fn may_have_hole(&self, view: &View, series: &Paired) -> bool {
