@@ -16,7 +16,7 @@ use crate::wire::remote_write::series::{SERIES_ID_BITS, SeriesId};
 
 /// Entries that are allocated together: 48 KiB.
 pub const CHUNK_ENTRIES: usize = 2048;
-/// Memory of an entry, without its share of a [`Shared`].
+/// Memory of an entry, without its share of the values that it has in common with its neighbours.
 pub const ENTRY_BYTES: usize = size_of::<Entry>();
 /// The most memory of an entry: no neighbour has its target.
 pub const ENTRY_BYTES_MAX: usize = ENTRY_BYTES + size_of::<Shared>();
@@ -58,7 +58,7 @@ struct Shared {
     cut_distance: AtomicU16,
 }
 
-/// The [`Shared`] that a reader wrote last.
+/// The shared values that a reader wrote last.
 #[derive(Debug, Default)]
 pub struct LastShared {
     /// The number of its chunk, its target, and its distance of cuts.
