@@ -68,7 +68,7 @@ impl StepNumber {
 
 impl Steps {
     pub fn new() -> Steps {
-        Steps { all: Vec::new(), slots: [StepNumber::NONE; _] }
+        Steps { all: Vec::new(), slots: [StepNumber::NONE; 1 << SLOT_BITS] }
     }
 }
 

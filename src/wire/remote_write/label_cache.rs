@@ -70,7 +70,8 @@ pub(super) struct LabelSetKeys<'r, 'b> {
 
 impl<'r, 'b> LabelSetKeys<'r, 'b> {
     pub fn new(message: &'b [u8], hasher: &'r SeriesHasher, settings: TextHash) -> Self {
-        LabelSetKeys { message, hasher, settings, expected: [&[]; _], seed: settings }
+        let expected = [&[][..]; REPLICA_LABELS_MAX];
+        LabelSetKeys { message, hasher, settings, expected, seed: settings }
     }
 
     /// Returns the key of the labels in this range, or `None` if they are very long.
