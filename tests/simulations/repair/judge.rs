@@ -47,12 +47,6 @@ impl<'j> Judge<'j> {
             let series = &world.series[at];
             if world.name_at(series, sample.time).as_ref() != Some(name) {
                 judge.allow_shown_rules(series, name, sample.time)?;
-                // The storage may have that round under the unknown rule's name, in another series.
-                let reach = series.intervals_near(sample.time)[0] / 2;
-                let is_near = |time: i64| (time - sample.time).abs() < reach;
-                if series.sent.iter().any(|it| is_stored(series, it) && is_near(it.0.time)) {
-                    continue;
-                }
             }
             if series.sent.is_empty()
                 && series.kind == Kind::RuleResult
