@@ -147,3 +147,17 @@ fn defaults<T: Default, const LENGTH: usize>() -> Box<[T; LENGTH]> {
 fn check_value(LabelSetKey(key): LabelSetKey) -> u64 {
     (key as u64 ^ (key >> 64) as u64) & !ROLE_MASK | (ROLE_MASK + 1)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unwritten_entry_is_not_taken_for_that_of_a_key_of_zeros() {
+        let identity = Identity { series: SeriesId(7), target: TargetId(8), role: Role::Plain };
+        let cached = Cached { identity, first_cut: 9, cut_distance: 0 };
+        let (chunk, key) = (Chunk::default(), LabelSetKey(0));
+        chunk.write(0, (key, cached), &mut LastShared::default());
+        assert_eq!([0, 1].map(|number| chunk.read(number, key)), [Some(cached), None]);
+    }
+}
