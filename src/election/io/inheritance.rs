@@ -5,8 +5,9 @@
 //!
 //! # Limits
 //!
-//! After a start with `--hold-dir`, the promoted source has two intervals plus `--health-expiry` to
-//! return. A source that is identified by its connection is not recognised.
+//! After a start with `--hold-dir`, the promoted source has its earlier failover timeout to return,
+//! but at most two intervals plus `--health-expiry`. A source that is identified by its connection
+//! is not recognised.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

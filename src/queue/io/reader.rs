@@ -8,8 +8,8 @@
 //!
 //! # Limits
 //!
-//! A damaged region is skipped and counted only after ten failed reads from a disk that otherwise
-//! works.
+//! A region that can't be read is skipped and counted only after ten failed reads from a disk that
+//! otherwise works. Corrupt bytes are skipped at once.
 
 use std::io;
 

@@ -4,7 +4,7 @@
 //! # Limits
 //!
 //! A standby's unreadable body is forwarded only if that standby is promoted within one
-//! `--hold-window`.
+//! `--hold-window`, or within `--health-expiry-max` plus two `--health-tick`s if that is longer.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
