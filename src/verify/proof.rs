@@ -5,7 +5,8 @@
 //! * the storage has exactly that series before the hole and after it; or
 //! * the target's whole scrape is missing, and at the intact scrapes beside the hole the computed
 //!   series of that metric are exactly the stored ones. Where the target or the metric did not
-//!   exist there, the same metric on the sender's other targets stands in.
+//!   exist there, the same metric on the sender's other targets stands in. A failed scrape is not
+//!   intact: it lacks every series, whatever the rules were.
 //!
 //! Neither holds if the storage has a *stranger*, a series without a computed name, with the very
 //! timestamps of the missing samples: those were stored then, under another name.
@@ -114,7 +115,10 @@ impl Edges {
         let rounds = [time, time + up.interval_at(time).0, time - up.interval_at(time).0];
         let time = rounds.into_iter().find(|it| up.interval_at(time).is_free(&up.stored, *it))?;
         let hole = match neighbours(&up.stored, time) {
-            [Some(before), Some(after)] => before.time..after.time,
+            [Some(before), Some(after)] => {
+                let [good_before, good_after] = good_neighbours(&up.stored, time);
+                good_before.unwrap_or(before).time..good_after.unwrap_or(after).time
+            }
             _ => scrapes.outage(pick.replica, time)?,
         };
         Some(Edges { hole, interval })
@@ -351,9 +355,23 @@ impl<'p> Prover<'p> {
             (0..hole.series.own.len()).filter(|it| self.scrapes.are_peers(*it, pick.replica));
         hole.around[0].is_some()
             || edges.is_some_and(|edges| {
-                let time = edges.hole.start - edges.interval.0;
-                peers.any(|it| self.scrapes.is_running(it, time, edges.interval))
+                peers.any(|it| self.is_witness(it, self.target(hole), edges, Side::Before))
             })
+    }
+
+    /// Returns whether a replica would have a target's series in the second round beside a hole, if
+    /// they existed: it was running, and its scrape did not fail where the stored one was good.
+    fn is_witness(
+        &self,
+        replica: usize,
+        target: Option<&Target>,
+        edges: &Edges,
+        side: Side,
+    ) -> bool {
+        let round = edges.span(side, 1..3);
+        let has_failed = |up: &[Sample]| within(up, &round).iter().any(|it| it.value != 1.0);
+        self.scrapes.is_running(replica, round.start.midpoint(round.end), edges.interval)
+            && target.is_none_or(|it| !has_failed(&it.up.own[replica]) || has_failed(&it.up.stored))
     }
 
     /// Returns whether the storage has a target's `up` under another name, within its hole around a
@@ -444,12 +462,12 @@ impl<'p> Prover<'p> {
         let edges = &Edges { interval: edges.interval.max(series.interval()), ..edges.clone() };
         let (span, second_round) = (edges.span(side, 0..5), edges.span(side, 1..3));
         let has = |replica: usize| !within(&series.own[replica], &second_round).is_empty();
-        let middle = second_round.start.midpoint(second_round.end);
+        let target = || self.scrapes.target_of(series).map(|at| &self.scrapes.targets[at]);
         let is_expected_of = |one: usize| {
             let lacks_it = |other: usize| {
                 !has(other)
                     && self.scrapes.are_peers(one, other)
-                    && self.scrapes.is_running(other, middle, edges.interval)
+                    && self.is_witness(other, target(), edges, side)
             };
             has(one) && !(0..series.own.len()).any(lacks_it)
         };
@@ -463,6 +481,17 @@ impl<'p> Prover<'p> {
             Evidence::None
         }
     }
+}
+
+/// Returns the nearest good scrapes around a time that have another good one behind them, from the
+/// samples of `up`.
+pub fn good_neighbours(up: &[Sample], time: i64) -> [Option<&Sample>; 2] {
+    let (before, after) = up.split_at(up.partition_point(|it| it.time < time));
+    let are_good = |pair: &&[Sample]| pair.iter().all(|it| it.value == 1.0);
+    [
+        before.windows(2).rfind(are_good).map(|pair| &pair[1]),
+        after.windows(2).find(are_good).map(|pair| &pair[0]),
+    ]
 }
 
 /// Returns the times between the stored samples around a time.

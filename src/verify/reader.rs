@@ -3,6 +3,11 @@
 //! Intact series cost one query to each server. Only for series with empty rounds does the reader
 //! go further: wide enough to see their interval, to the edges of their hole, and then in short
 //! probes at doubling distances. So a hole of 30 hours costs no query of 30 hours.
+//!
+//! # Limits
+//!
+//! If the holes of several targets end between the same two probes, only the nearest end is found
+//! exactly. For the other targets, scrapes further from their hole stand in.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,12 +16,14 @@ use super::absence::is_rule_like;
 use super::holes;
 use super::job::Job;
 use super::parts::Part;
-use super::proof::{DELAY_MAX_MS, Edges};
+use super::proof::{DELAY_MAX_MS, Edges, good_neighbours};
 use super::rounds::Interval;
 use super::scrapes::Scrapes;
 use super::selector::{Matcher, Selector};
 use super::senders::Sender;
-use super::series::{INSTANCE, JOB, Labels, MINUTE_MS, NAME, Series, UP, has_time_within, within};
+use super::series::{
+    INSTANCE, JOB, Labels, MINUTE_MS, NAME, Series, UP, has_time_within, sample_at, within,
+};
 use super::servers::{AnswerSize, Failure, Server, Servers};
 use super::view::{Paired, View};
 
@@ -283,7 +290,10 @@ impl Reader<'_> {
         servers: &mut dyn Servers,
     ) -> Result<(), Failure> {
         let is_open = |series: &Paired| {
-            series.uncovered(&self.window).any(|it| direction.is_open(series, it))
+            series.uncovered(&self.window).any(|it| {
+                direction.is_open(series, it)
+                    || self.scrapes.is_none() && direction.lacks_good_scrapes(series, it)
+            })
         };
         let open = view.series.iter().filter(|it| is_open(it.1) && self.may_have_hole(view, it.1));
         let mut open = Vec::from_iter(open.map(|it| it.0.clone()));
@@ -323,7 +333,38 @@ impl Reader<'_> {
                 .scrapes
                 .map_or_else(|| part.selector.clone(), |_| self.narrowed(part, &series, &[NAME]));
             self.add(view, part, &selector, &span, servers)?;
+            if self.scrapes.is_none() {
+                let is_found = |it: &&Labels| has_good_scrape(&view.series[*it], &span);
+                let found = Vec::from_iter(open.iter().filter(is_found));
+                self.close_in(view, part, &found, direction, [&span, &last], servers)?;
+            }
             last = span;
+        }
+        Ok(())
+    }
+
+    /// Finds the edge of the hole of these `up` series, by halving the time between the probe that
+    /// has found them and the one before. Scrapes far from the hole would lack younger series.
+    fn close_in(
+        &self,
+        view: &mut View,
+        part: &Part,
+        found: &[&Labels],
+        direction: Direction,
+        [far, near]: [&Range<i64>; 2],
+        servers: &mut dyn Servers,
+    ) -> Result<(), Failure> {
+        let (mut unread, length) =
+            (far.end.min(near.end)..far.start.max(near.start), far.end - far.start);
+        while !found.is_empty() && !unread.is_empty() {
+            let start = unread.start.max(unread.start.midpoint(unread.end) - length / 2);
+            let span = start..unread.end.min(start + length);
+            self.add(view, part, &part.selector, &span, servers)?;
+            let is_stored = found.iter().any(|it| has_good_scrape(&view.series[*it], &span));
+            unread = match (direction, is_stored) {
+                (Direction::Earlier, true) | (Direction::Later, false) => span.end..unread.end,
+                (Direction::Earlier, false) | (Direction::Later, true) => unread.start..span.start,
+            };
         }
         Ok(())
     }
@@ -346,6 +387,18 @@ impl Direction {
             Direction::Later => series.stored.last().is_none_or(|it| it.time < time),
         }
     }
+
+    /// Returns whether a replica's scrape at a time was good, and the storage has no good ones of
+    /// that target on this side.
+    fn lacks_good_scrapes(self, up: &Paired, time: i64) -> bool {
+        let is_good = up.own.iter().any(|it| sample_at(it, time).is_some_and(|it| it.value == 1.0));
+        is_good
+            && good_neighbours(&up.stored, time)[usize::from(self == Direction::Later)].is_none()
+    }
+}
+
+fn has_good_scrape(up: &Paired, span: &Range<i64>) -> bool {
+    within(&up.stored, span).iter().any(|it| it.value == 1.0)
 }
 
 /// Asks for samples. The query of a part that no label can split is split by time if it must be.

@@ -187,6 +187,8 @@ fn seeds_that_have_failed_hold() {
     assert_pinned(&[52_000_002], |it| repair(*it));
     // A window's margin has too few rounds of ten minutes.
     assert_pinned(&[52_001_574, 52_001_796, 53_000_252, 53_000_619], |it| repair(*it));
+    // A probe finds failed scrapes, and misses the good ones that show a former rule.
+    assert_pinned(&[179_902_439_400_536], |it| repair(*it));
 }
 
 #[test]

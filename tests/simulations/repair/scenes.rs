@@ -57,6 +57,14 @@ impl Scene {
         self.servers.storage.insert(name, stored);
     }
 
+    /// Removes these seconds of a selector's series from the storage.
+    fn lose(&mut self, selector: &str, seconds: Range<i64>) {
+        let selector = Selector::parse(selector).expect("it is good");
+        for (_, stored) in self.servers.storage.iter_mut().filter(|it| selector.matches(it.0)) {
+            stored.retain(|it| !seconds.contains(&((it.time - START) / 1000)));
+        }
+    }
+
     fn entries(&mut self, replica: usize) -> &mut Vec<Entry> {
         &mut self.job.replicas[replica].config.as_mut().expect("it has one").entries
     }
@@ -109,6 +117,63 @@ fn a_name_that_only_the_standbys_rules_give_is_not_written() {
     scene.entries(1)[0].rules.push(Effect::DropId.rule());
     assert!(scene.run().tally.left_out(Reason::OtherName) > 0);
     assert_eq!(scene.written("memory_bytes"), [0; 0]);
+}
+
+#[test]
+fn failed_scrapes_beside_a_hole_do_not_hide_a_rule_that_dropped_the_series() {
+    // In the last two, a single good scrape lies between the failed ones and the hole.
+    let cases = [
+        (300..1200, 0..1500),
+        (1500..2900, 1200..3600),
+        (300..1185, 0..1500),
+        (1515..2900, 1200..3600),
+    ];
+    for (failed, dropped) in cases {
+        let mut scene = Scene::new(0..0);
+        let is_good = |second| !failed.contains(&second);
+        scene.add("up job=job0 instance=y", |_, second| Some(f64::from(is_good(second))));
+        scene.add("work job=job0 instance=y", |_, second| is_good(second).then_some(5.0));
+        scene.add("load job=job0 instance=y", |_, second| is_good(second).then_some(5.0));
+        scene.lose("work", dropped);
+        scene.job.span = START + 1_190_000..START + 1_510_000;
+        scene.run();
+        assert_eq!(
+            [scene.written("work").len(), scene.written("load").len()],
+            [0, 20],
+            "{failed:?}"
+        );
+    }
+}
+
+#[test]
+fn the_standbys_failed_scrapes_do_not_hide_a_rule_that_dropped_the_series() {
+    for has_a_lost_its_disk in [false, true] {
+        let mut scene = Scene::new(0..0);
+        let is_good = |replica, second| replica == 0 || !(300..1200).contains(&second);
+        scene.add("up job=job0 instance=y", |it, second| Some(f64::from(is_good(it, second))));
+        scene.add("work job=job0 instance=y", |it, second| is_good(it, second).then_some(5.0));
+        scene.lose("work", 0..1500);
+        for own in scene.servers.replicas[0].values_mut().filter(|_| has_a_lost_its_disk) {
+            own.retain(|it| it.time > START + 1_400_000);
+        }
+        scene.job.span = START + 1_190_000..START + 1_510_000;
+        scene.run();
+        assert_eq!(scene.written("work"), [0; 0], "{has_a_lost_its_disk}");
+        assert!(scene.written("up{instance='y'}").len() >= 19);
+    }
+}
+
+#[test]
+fn the_edge_of_a_long_hole_is_found_between_two_probes() {
+    let mut scene = Scene::new(0..0);
+    scene.add("work job=job0 instance=x", |_, second| (second > 900).then_some(5.0));
+    scene.add("load job=job0 instance=x", |_, second| (second > 2000).then_some(5.0));
+    scene.lose("{}", 1200..3300);
+    // A rule has dropped it from its start, which only the last five minutes before the hole show.
+    scene.lose("work", 0..3300);
+    scene.job.span = START + 3_000_000..START + 3_300_000;
+    scene.run();
+    assert_eq!([scene.written("work").len(), scene.written("load").len()], [0, 20]);
 }
 
 #[test]
