@@ -239,6 +239,21 @@ fn a_failure_at_one_path_of_a_kubelet_is_filled_and_a_path_that_is_always_down_c
 }
 
 #[test]
+fn a_slow_path_of_a_kubelet_that_is_scraped_in_the_same_millisecond_as_a_fast_one_is_not_doubled() {
+    let pair = Pair::play(|source, round, second| {
+        let mut all = vec![value(8, second), value(UP, second)];
+        if round % 3 == i64::from(source == B) {
+            let second = second - i64::from(source == B);
+            all.extend([value(7, second), Sample { series: SeriesId(2), ..value(UP, second) }]);
+        }
+        all
+    });
+    let stored = pair.stored.iter().map(|it| it.0).filter(|it| it.series == SeriesId(7));
+    let seconds = Vec::from_iter(stored.map(|it| it.time.0 / 1000));
+    assert_eq!(seconds, Vec::from_iter((0..16 * ROUNDS).step_by(48)));
+}
+
+#[test]
 fn a_series_whose_labels_name_no_target_or_another_one_is_filled_when_its_scrape_fails() {
     for target in [TargetId::NONE, TargetId(2), TargetId(3)] {
         let pair = Pair::play(|source, round, second| {

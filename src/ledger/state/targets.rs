@@ -149,7 +149,13 @@ impl Target {
     /// scrapes.
     fn timing(&self, before: Stamp, time: i64) -> Timing {
         let logs = self.scrapes.iter().filter_map(|it| Some((it, it.log(before.source())?)));
-        let found = logs.clone().find(|(_, log)| log.scrape_at(before.time()).is_some());
+        // Two paths of a kubelet can be scraped in the same millisecond, round after round.
+        let misfit = |it: &Scrapes| {
+            it.estimator.interval().unpack().map_or(0, |it| it.ms).abs_diff(time - before.time())
+        };
+        let at_time = logs.clone().filter(|(_, log)| log.scrape_at(before.time()).is_some());
+        let found =
+            at_time.reduce(|best, next| if misfit(next.0) < misfit(best.0) { next } else { best });
         let is_known = logs.clone().any(|(_, log)| log.remembers(before.time()));
         let interval = found.map_or_else(|| self.interval(), |(it, _)| it.estimator.interval());
         let is_whole = |it| self.is_whole(before.source(), [before.time(), time], it);
