@@ -78,11 +78,12 @@ pub fn slow_handover(
             "No action is needed: the storage is accepting them.",
         ),
     };
-    let seat = |name: &str| if name == "-" { "nobody".into() } else { format!("'{name}'") };
+    let seat =
+        |word, name: &str| if name == "-" { String::new() } else { format!(" {word} '{name}'") };
     let text = format!(
-        "the failover from {} to {} in {} has not finished after {}: {why}",
-        seat(&from),
-        seat(&to),
+        "the failover{}{} in {} has not finished after {}: {why}",
+        seat("from", &from),
+        seat("to", &to),
         describe_group(&group.name),
         rounded(now.since(began))
     );
@@ -392,6 +393,11 @@ mod tests {
             assert!(text_for(health, 29_000).is_some_and(|text| !text.contains("does not accept")));
         }
         assert_eq!(slow_handover(&group, None, EndpointHealth::Down, Millis(29_000)), None);
+        let first = Some(HandoverUnderWay { from: "-".into(), ..under_way });
+        let found = slow_handover(&group, first, EndpointHealth::Down, Millis(29_000));
+        assert!(
+            found.is_some_and(|it| it.text.starts_with("the failover to 'b' in group 'g' has"))
+        );
     }
 
     #[test]

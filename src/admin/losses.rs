@@ -109,7 +109,9 @@ pub fn is_present(loss: &Loss, open: &[document::Incident], now: UnixMillis) -> 
     };
     // A node of an earlier release names no group in such a fault.
     let is_fresh = loss.node.is_some() && loss.noted > Some(now.before(QUIET));
-    loss.noted.is_none() || loss.is_ongoing(now) && (is_fresh || open.iter().any(is_its))
+    // An undelivered time is listed only when data flows again.
+    let may_grow = loss.is_ongoing(now) && loss.cause != LossCause::Undelivered;
+    loss.noted.is_none() || may_grow && (is_fresh || open.iter().any(is_its))
 }
 
 /// Renders one entry of the list of losses for the status.
@@ -132,5 +134,20 @@ pub fn json(state: &AdminState, loss: &Loss, present: bool) -> document::Loss {
         examples: loss.examples.clone(),
         node: loss.node.clone(),
         acknowledged: loss.acknowledged.map(|at| at.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_without_data_that_another_node_has_just_listed_is_over() {
+        let now = UnixMillis(100_000);
+        let present = [LossCause::Rejected, LossCause::Undelivered].map(|cause| {
+            let loss = Loss { node: Some("other".into()), ..Loss::new(cause, String::new(), now) };
+            is_present(&loss, &[], now)
+        });
+        assert_eq!(present, [true, false]);
     }
 }

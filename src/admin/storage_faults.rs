@@ -89,8 +89,9 @@ fn outage(
     for one in waiting.iter().take(WAITING_NAMED_MAX) {
         found.text += &format!(". {}", waiting::sentence(state, one));
     }
-    if let more @ 1.. = waiting.len().saturating_sub(WAITING_NAMED_MAX) {
-        found.text += &format!(". {more} more are waiting too");
+    // One replica may wait in two places, so the others need not be other replicas.
+    if waiting.len() > WAITING_NAMED_MAX {
+        found.text += ". Further requests are waiting too";
     }
     // Once the endpoint answers again, the time of waiting no longer counts against it.
     let ended = last.filter(|it| endpoint.history.waiting.is_answered_since(it.0));

@@ -8,7 +8,8 @@ use crate::admin::document::{
 };
 use crate::base::text::{counted, plain};
 use crate::base::time::Millis;
-use crate::incidents::kind::Severity;
+use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::tracker::extent;
 
 const HISTORY_SHOWN: usize = 10;
 /// So many groups fit on a screen.
@@ -51,8 +52,10 @@ fn headline(status: &Status, out: &mut String) {
     wrong.iter().filter(|_| incidents.is_empty()).for_each(|it| line("wrong: ", it, out));
     for it in incidents.iter().filter(|it| it.end.is_none()) {
         let node = it.node.as_ref().map(|node| format!("on node {node}: ")).unwrap_or_default();
-        let age = (it.times > 0 && now.saturating_sub(it.start) >= 1000)
-            .then(|| format!(" (for {})", since(*now, it.start)));
+        // A note of lost samples is about a time in the past, which its text names.
+        let is_past = it.kind == Kind::SamplesLost.name() && it.severity == Severity::Note.name();
+        let age = (it.times > 0 && !is_past && now.saturating_sub(it.start) >= 1000)
+            .then(|| format!(" ({})", extent(it.times, since(*now, it.start))));
         let text = format!("{node}{}{}", it.text, age.unwrap_or_default());
         line(if it.is_fault() { "wrong: " } else { "note: " }, &text, out);
         line("  to do: ", &it.remedy, out);
@@ -452,6 +455,17 @@ buffered: 1.0 MiB of 512.0 MiB
             ),
             expected
         );
+    }
+
+    #[test]
+    fn only_an_incident_that_has_gone_on_all_the_time_is_said_to_have_lasted() {
+        let incidents = [("lost_standby", 1), ("lost_standby", 3), ("samples_lost", 1)].map(
+            |(kind, times)| json!({ "kind": kind, "severity": "note", "text": "x", "times": times }),
+        );
+        let status = json!({ "now": 90_000, "incidents": incidents });
+        let text = status_text(&serde_json::from_value(status).expect("a status"), false);
+        let notes = Vec::from_iter(text.lines().filter_map(|it| it.strip_prefix("note: ")));
+        assert_eq!(notes, ["x (for 1m30s)", "x (3 times in 1m30s)", "x"]);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! again, and stays open over pauses of that length.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 
 use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::finding::{Finding, Key, Timing};
@@ -181,7 +182,8 @@ impl Incident {
         let mut finding = self.finding.clone();
         if worsens {
             // Often nothing else has changed.
-            finding.text += &format!(" (for {})", in_seconds(between(self.start, now)));
+            let age = in_seconds(between(self.start, now));
+            finding.text += &format!(" ({})", extent(self.times, age));
         }
         Some(News { severity, line: format!("{word}: {}", finding.line()) })
     }
@@ -190,11 +192,15 @@ impl Incident {
         let lasted = in_seconds(between(self.start, self.last));
         let extent = match (self.times, lasted) {
             (1, Millis(0)) => String::new(),
-            (1, _) => format!(" for {lasted}"),
-            (times, _) => format!(" {times} times in {lasted}"),
+            (times, _) => format!(" {}", extent(times, lasted)),
         };
         format!("resolved: {}{extent}", self.finding.past_title())
     }
+}
+
+/// Says how long an incident has lasted. One that has begun several times was not there throughout.
+pub fn extent(times: u32, age: impl Display) -> String {
+    if times > 1 { format!("{times} times in {age}") } else { format!("for {age}") }
 }
 
 fn in_seconds(span: Millis) -> Millis {
@@ -280,6 +286,13 @@ mod tests {
         let log = play(0..900, |now| (now < 400 && now % 50 < 10).then(down));
         let seconds = Vec::from_iter(log.iter().filter_map(|it| it.split(' ').next()));
         assert_eq!(seconds, ["0", "10", "50", "60", "100", "421"]);
+    }
+
+    #[test]
+    fn a_state_that_has_returned_is_not_said_to_have_lasted_since_its_first_start() {
+        let is_down = |now| !(10..100).contains(&now);
+        let log = play(0..140, |now| is_down(now).then(|| down().fault_after(Millis(30_000))));
+        assert_eq!(log[3], "130 incident worsens: b is down (2 times in 2m10s). Start it.");
     }
 
     #[test]

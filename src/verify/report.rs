@@ -96,7 +96,7 @@ impl Report {
         }
         for (reason, count) in &self.tally.left_out {
             let start = match job.mode {
-                _ if reason.is_on_purpose() => "No fault:",
+                _ if reason.is_on_purpose() => "Absent on purpose:",
                 Mode::Verify => "Repair would leave out",
                 Mode::DryRun | Mode::Repair => "Left out",
             };
