@@ -173,7 +173,10 @@ impl GroupLedger {
         // A transferred table already names the samples that follow it.
         let before = match series.newest_of(source).filter(|it| it.time() < time) {
             Some(own) => Some(own).filter(|it| !it.is_marker())?,
-            None => series.stored().newest?,
+            // A target that is new to a source that has scraped all along shows no absence.
+            None => series.stored().newest.filter(|stored| {
+                self.sources[source].scrapes_since.is_none_or(|since| since > stored.time())
+            })?,
         };
         let interval =
             series.estimator.interval().unpack().filter(|it| time - before.time() > it.gap)?;

@@ -167,6 +167,8 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
         Plan::with_changing_series(1_585),
         // A slow sender's request hangs at a mute storage.
         Plan::with_hindrances(9_037_531),
+        // The source gets a target that a standby with a backlog has had before.
+        Plan::with_hindrances(179_902_891_700_761),
     ];
     // Some of them need the 429 to reach the sender.
     for retries_rate_limits in [false, true] {
