@@ -215,7 +215,7 @@ fn table(tallies: &[SenderTally; 3], result: &DemoResult) -> String {
         result.missing,
         "samples overlapping",
         result.overlapping,
-        "seat empty for",
+        "samples delayed for",
     );
     let _ = write!(
         text,
@@ -262,7 +262,7 @@ mod tests {
             "samples stored              2000",
             "samples missing              400",
             "samples overlapping            7",
-            "seat empty for               5.4 s",
+            "samples delayed for          5.4 s",
             "samples filled in            250",
             "rounds with up = 0             3",
         ] {
