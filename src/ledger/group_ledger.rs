@@ -325,11 +325,7 @@ impl GroupLedger {
     /// Updates the ranks from all sources that the election knows, best first. Call this on every
     /// change, and before a source's first request.
     pub fn on_election(&mut self, ranked: &[RankedSource]) {
-        let before = Vec::from_iter(self.sources.promoted());
-        self.sources.on_election(ranked);
-        let new = self.sources.promoted().filter(|it| !before.contains(it));
-        let new = new.map(|it| &self.sources[it]).filter(|it| it.predecessor.is_some());
-        let seats = Vec::from_iter(new.map(|it| it.seat));
+        let seats = self.sources.on_election(ranked);
         let held = self.held.iter().filter(|(_, it)| seats.contains(&self.sources[it.source].seat));
         for index in Vec::from_iter(held.map(|it| it.0)) {
             self.held[index].is_handed_over = true;

@@ -1,6 +1,7 @@
 //! Builds batches of the samples that may be sent, and handles the endpoints' responses.
 
 use super::decision_cache::DecisionCache;
+use super::failures::GivenUp;
 use super::steps::StepNumber;
 use super::{Answer, Batch, GroupLedger, LimitKind, Push, minute_of};
 use crate::base::out_of_order::OutOfOrder;
@@ -419,6 +420,9 @@ impl GroupLedger {
             match answer {
                 _ if is_filtered(&link) => self.on_decided(link, Answer::Stored, now),
                 Answer::Denied => self.on_denied(link),
+                _ if is_given_up && !self.sources.is_promoted(source) => {
+                    self.give_up(link, GivenUp::Throttled)
+                }
                 _ if is_final => self.on_decided(link, answer, now),
                 // A storage that throttles keeps part of the request, so earlier samples are too late.
                 Answer::Throttled { .. } => self.on_refused(link, RetryCause::Throttled),
@@ -554,8 +558,10 @@ impl GroupLedger {
                 self.sources[promoted].absence.iter_mut().for_each(|it| it.on_filled(time, clock));
             }
         }
-        if let Answer::Throttled { .. } = answer {
+        if let Answer::Throttled { quota, .. } = answer {
             self.missed.throttled.add(time, (self.held[link.request].id, link.place));
+            let until = &mut self.sources[sample.source()].throttled_until;
+            *until = (quota == LimitKind::Rate).then_some(time.min(self.present)).max(*until);
         }
         let was_stored = is_filled && self.may_repeat_stored(time);
         self.end(link, |counts| match answer {

@@ -10,7 +10,8 @@
 //!
 //! A short rate limit reaches the sender as a 503, and `rate_limit.rs` deals with one that lasts.
 //! Most senders drop a request after a 429 that does reach them. The ledger retries it until the sender moves on, and
-//! then gives it up. It still covers its rounds: the storage may have it, and has asked for less.
+//! then gives it up. It still covers the standbys' samples of its rounds: the storage may have it, and
+//! has asked for less. That is too little evidence to drop the samples of a source that is promoted next.
 //!
 //! Each request has its own pause. A pause of the group would delay requests that the endpoints take.
 //! Only while they take none do the retries [take turns](crate::ledger::state::outage).
@@ -33,10 +34,12 @@ use crate::ledger::state::sources::Slot;
 
 /// Why acknowledged samples are no longer retried.
 #[derive(Clone, Copy, Debug)]
-enum GivenUp {
+pub(super) enum GivenUp {
     /// The endpoints refuse them, and take the promoted source's.
     Refused,
     Skipped,
+    /// A [lasting rate limit](super::rate_limit) refuses them, and they are a standby's.
+    Throttled,
 }
 
 impl GroupLedger {
@@ -243,15 +246,18 @@ impl GroupLedger {
         own.into_iter().for_each(|link| self.give_up(link, why));
     }
 
-    fn give_up(&mut self, link: Link, why: GivenUp) {
+    /// Lists a sample as lost. Its round stays open.
+    pub(super) fn give_up(&mut self, link: Link, why: GivenUp) {
         let missed = match why {
             GivenUp::Refused => &mut self.missed.refused,
             GivenUp::Skipped => &mut self.missed.skipped,
+            GivenUp::Throttled => &mut self.missed.throttled,
         };
         missed.add(self.held[link].time, (self.held[link.request].id, link.place));
         self.end(link, |counts| match why {
             GivenUp::Refused => counts.refused += 1,
             GivenUp::Skipped => counts.skipped += 1,
+            GivenUp::Throttled => counts.throttled += 1,
         });
     }
 

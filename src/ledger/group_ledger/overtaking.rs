@@ -89,6 +89,11 @@ impl GroupLedger {
                 sample.time() - newest.time() <= self.safe_interval(link).half()
             }
             Some(newest) if newest.source() == sample.source() => false,
+            Some(newest)
+                if self.sources[newest.source()].throttled_until >= Some(newest.time()) =>
+            {
+                false
+            }
             Some(_) => stored.value_time >= Some(sample.time() - self.safe_interval(link).half()),
         };
         self.is_leading_source(sample.source())

@@ -10,6 +10,8 @@
 //! * the promoted source keeps the requests that would queue behind those. What we acknowledge to
 //!   it is retried for good, so the backlog would only be renewed.
 //!
+//! A standby's sample that is given up leaves its round open, since the promoted source may have one there.
+//!
 //! With several direct endpoints, the healthy ones would wait for either. There the minute is 15 s,
 //! and the promoted source's held samples are given up like a hand-over's.
 

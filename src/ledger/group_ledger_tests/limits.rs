@@ -43,6 +43,45 @@ fn under_a_lasting_limit_a_handover_gives_up_its_old_samples() {
 }
 
 #[test]
+fn a_source_that_returns_to_its_empty_seat_keeps_its_acknowledged_samples() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.elect([false, true]);
+    let in_flight = scene.push(B, 52).expect("it goes");
+    assert!(scene.push(B, 68).is_none());
+    scene.answer(in_flight, Answer::Stored);
+    scene.limit(68..80);
+    scene.elect([false, false]);
+    scene.elect([false, true]);
+    scene.limit(80..200);
+    scene.drain_at(210);
+    assert_eq!((scene.counts(B).throttled, scene.counts(B).stored), (0, 2));
+}
+
+#[test]
+fn a_standbys_sample_that_is_given_up_leaves_its_round_to_the_promoted_source() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.elect([false, true]);
+    let in_flight = scene.push(B, 52).expect("it goes");
+    assert!(scene.push(B, 68).is_none());
+    scene.answer(in_flight, Answer::Stored);
+    scene.elect([true, false]);
+    scene.limit(68..200);
+    assert_eq!(scene.counts(B).throttled, 1);
+    assert!(scene.push(A, 64).is_some());
+}
+
+#[test]
+fn a_sample_that_was_given_up_covers_none_of_the_source_that_is_promoted_next() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    assert!(scene.push(B, 52).is_none() && scene.push(B, 68).is_none());
+    scene.elect([false, true]);
+    scene.limit(69..145);
+    scene.elect([true, false]);
+    scene.play(&[(A, 72)]);
+    assert_eq!((scene.counts(B).throttled, scene.counts(A).stored), (2, 4));
+}
+
+#[test]
 fn the_promoted_source_keeps_what_would_queue_behind_such_a_handover() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     for second in [52, 68, 84, 100, 112] {

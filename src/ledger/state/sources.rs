@@ -68,6 +68,8 @@ pub struct Source {
     pub is_denied: bool,
     /// The time of its newest sample that was denied.
     pub denied_until: Option<i64>,
+    /// The time of its newest sample that has kept its round although a rate limit refused it.
+    pub throttled_until: Option<i64>,
     /// 0 is the best. `usize::MAX`: the election has forgotten the source.
     pub rank: usize,
     pub is_live: bool,
@@ -210,8 +212,9 @@ pub fn required_watermark(time: i64, interval_ms: i64) -> i64 {
 pub struct Sources(Vec<Source>);
 
 impl Sources {
-    /// Updates the ranks from all sources that the election knows, best first.
-    pub fn on_election(&mut self, ranked: &[RankedSource]) {
+    /// Updates the ranks from all sources that the election knows, best first. Returns the seats
+    /// that are handed over. A lost source that returns to an empty seat replaces nobody.
+    pub fn on_election(&mut self, ranked: &[RankedSource]) -> Vec<u32> {
         let before: Vec<(u32, Slot)> = self.promoted().map(|it| (self[it].seat, it)).collect();
         let is_known = |source: &Source| ranked.iter().any(|it| it.id == source.id);
         for source in self.0.iter_mut().filter(|source| !is_known(source)) {
@@ -236,17 +239,20 @@ impl Sources {
             let replicas = ranked.iter().zip(&slots).filter(|(other, _)| is_replica(other));
             source.replicas = replicas.map(|(_, slot)| *slot).collect();
         }
+        let mut handed_over = Vec::new();
         for (seat, old) in before {
             if let Some(new) = self.promoted_in(seat).filter(|new| *new != old) {
                 let is_replica = self[old].seat == seat;
                 self[new].predecessor = is_replica.then_some((old, self[old].sent_until));
                 self[new].has_replaced_lost = true;
+                handed_over.extend(is_replica.then_some(seat));
             }
         }
         for slot in slots {
             let is_lost = self[slot].predecessor.is_some_and(|(it, _)| !self[it].is_live);
             self[slot].has_replaced_lost &= is_lost;
         }
+        handed_over
     }
 
     /// Assigns a slot to a new source. Series may still refer to a slot's previous source, so the
@@ -259,6 +265,7 @@ impl Sources {
             defers_to_preferred: false,
             is_denied: false,
             denied_until: None,
+            throttled_until: None,
             first: None,
             back_since: None,
             scrapes_since: None,

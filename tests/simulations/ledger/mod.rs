@@ -101,6 +101,11 @@ fn the_promoted_source_flows_through_an_endpoint_with_a_filter() {
 }
 
 #[test]
+fn the_promoted_source_flows_when_it_takes_over_under_a_lasting_rate_limit() {
+    assert_world("rate limit", SEEDS / 2, Plan::with_failovers_at_limit, NO_CHECK);
+}
+
+#[test]
 fn an_old_backlog_fills_what_the_storage_takes_late_and_is_not_stored_again() {
     assert_world("long cut", FEW_SEEDS, Plan::with_long_cut, NO_CHECK);
 }
@@ -169,6 +174,13 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
         Plan::with_hindrances(9_037_531),
         // The source gets a target that a standby with a backlog has had before.
         Plan::with_hindrances(179_902_891_700_761),
+        // A standby's sample in the source's round is given up under a lasting limit.
+        Plan::of(179_903_561_001_418),
+        Plan::with_failovers_at_limit(6_003_978),
+        Plan::with_failovers_at_limit(6_006_023),
+        // The source is lost under such a limit, and returns before another has taken its seat.
+        Plan::with_failovers_at_limit(5_000_370),
+        Plan::with_failovers_at_limit(6_015_232),
     ];
     // Some of them need the 429 to reach the sender.
     for retries_rate_limits in [false, true] {

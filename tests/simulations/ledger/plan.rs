@@ -584,6 +584,27 @@ impl Plan {
         plan
     }
 
+    /// The promoted source changes under a rate limit that lasts, so that held samples are given up.
+    pub fn with_failovers_at_limit(seed: u64) -> Plan {
+        let mut plan = Plan::healthy(seed);
+        plan.add_odd_targets();
+        let (dice, last) = (&mut plan.dice, plan.senders.len() as u64 - 1);
+        plan.failed_percent = dice.one_of(&[0, 20]);
+        let (end, percent) = (SETTLED + dice.between(70_000, CALM), dice.one_of(&[50, 100]));
+        let limit = dice.one_of(&[Fault::Throttling(percent), Fault::ThrottlingPart(percent)]);
+        plan.faults.push((SETTLED..end, limit));
+        for _ in 0..dice.between(1, 4) {
+            let (replica, begin) =
+                (dice.between(0, last) as usize, dice.between(SETTLED - 60_000, end));
+            let time = begin..begin + dice.between(10_000, 180_000);
+            match dice.one_of(&[Some(Fault::Dead(replica)), Some(Fault::Cut(replica)), None]) {
+                Some(fault) => plan.faults.push((time, fault)),
+                None => plan.promotions.push((begin, replica)),
+            }
+        }
+        plan
+    }
+
     /// Replicas that count for themselves, and miss scrapes, die or are cut off after [`COUNTERS_KNOWN`].
     pub fn with_own_counters(seed: u64) -> Plan {
         let mut plan = Plan { values: Values::OwnCounters, ..Plan::healthy(seed) };
