@@ -97,6 +97,14 @@ fn the_ledger_outlasts_minutes_in_which_all_sources_are_silent() {
 }
 
 #[test]
+fn a_mirror_without_copies_catches_up_only_after_the_leader_and_no_sample_waits_for_it() {
+    // Both sources are cut off for 14 minutes, and send their backlogs one sample at a time.
+    let mut world = World::new(Plan::with_silence(179_903_777_300_096));
+    assert_eq!(world.run().err(), None);
+    assert!(world.has_late_mirror, "the limit in the manual no longer holds");
+}
+
+#[test]
 fn nodes_that_return_empty_take_the_backlog_of_each_replica() {
     let run = |seed| World::new(Plan::with_empty_nodes(seed)).run();
     CLUSTER.assert_world("cluster, empty nodes", SEEDS / 4, run);

@@ -102,6 +102,8 @@ pub struct World {
     pub disturbances: Disturbances,
     /// A cluster without leases has been cut, so two nodes may lead.
     pub may_split: bool,
+    /// A queue to a mirror has caught up too late. That delays no sample, and counts as a wrong run.
+    pub has_late_mirror: bool,
     /// The time for which the next node stands still that is about to send a request.
     pub armed: Option<u64>,
     /// The nodes that a rolling restart has yet to stop, and the process that it waits for.
@@ -160,6 +162,7 @@ impl World {
             records: plan.groups.iter().map(|_| Record::default()).collect(),
             disturbances: Disturbances::default(),
             may_split: false,
+            has_late_mirror: false,
             armed: None,
             rollout: (Vec::new(), None),
             violation: None,
@@ -200,7 +203,11 @@ impl World {
             return Err(format!("{group:?} is not led by the first node in its order"));
         }
         let judge = |group: &Group| self.judge(*group).map_err(|what| format!("{group:?}: {what}"));
-        self.plan.groups.iter().map(judge).chain([Ok(Tally::ONE_RUN)]).sum()
+        let mut run = Tally::ONE_RUN;
+        if self.has_late_mirror {
+            run.add_wrong_run();
+        }
+        self.plan.groups.iter().map(judge).chain([Ok(run)]).sum()
     }
 
     /// Returns whether a group has reached its node, if the cluster has grown.
@@ -223,24 +230,32 @@ impl World {
 
     fn check(&mut self) {
         let until = (self.plan.calm + STORED_BEYOND) as i64;
-        // A mirror without the memory for half a minute of all sources keeps their queues to it behind.
-        let may_lag = |queue: usize| {
+        let is_to_mirror = |queue: usize| {
             let node = self.places[queue % self.plan.nodes].node.as_ref();
             let group = self.group_of(self.replica_of(queue));
-            self.plan.memory < usize::MAX && node.is_some_and(|it| it.is_mirror && !it.leads(group))
+            node.is_some_and(|it| it.is_mirror && !it.leads(group))
         };
-        let is_pushed = |(number, queue): (usize, &Replica)| {
+        // A mirror without the memory for half a minute of all sources keeps their queues to it behind.
+        let may_lag = |queue: usize| self.plan.memory < usize::MAX && is_to_mirror(queue);
+        let is_pushed = |number: usize| {
+            let queue = &self.queues[number];
             let is_past = queue.oldest_unsent().is_none_or(|oldest| oldest > until);
             queue.cut || is_past || may_lag(number)
         };
         let is_stored = |record: &Record| {
             (0..self.plan.series).all(|series| record.newest_stored(series) > Some(until))
         };
-        if self.queues.iter().enumerate().all(is_pushed) && self.records.iter().all(is_stored) {
+        let behind = Vec::from_iter((0..self.queues.len()).filter(|it| !is_pushed(*it)));
+        let has_storage_all =
+            self.records.iter().all(is_stored) && behind.iter().all(|it| is_to_mirror(*it));
+        // A mirror without copies begins its catch-up when the leader has ended its own.
+        let due = 2 * self.plan.calm + CAUGHT_UP;
+        if has_storage_all && behind.is_empty() {
             self.happens.clear();
-        } else if self.now > 2 * self.plan.calm + CAUGHT_UP {
+        } else if self.now > if has_storage_all { 2 * due } else { due } {
             self.violation.get_or_insert("the data does not catch up".into());
         } else {
+            self.has_late_mirror |= self.now > due;
             self.after(1_000, Happens::Check);
         }
     }
