@@ -345,6 +345,7 @@ impl GroupLedger {
             // A follower ranks sources as their records arrive, which does not show whose scrapes
             // were stored.
             self.sources.iter_mut().for_each(|source| source.predecessor = None);
+            self.put_probes_behind_fills();
             self.held.set_ready_where(|_| true);
         }
     }

@@ -159,6 +159,26 @@ fn a_round_that_the_promoted_source_has_missed_is_filled_before_its_next_sample_
 }
 
 #[test]
+fn a_probe_of_a_former_process_goes_after_the_fills_that_it_has_overtaken() {
+    // The fill has failed before the probe, or an unacknowledged request of the source itself.
+    for failed in [(B, 52), (A, 48)] {
+        let mut scene = Scene::new(OutOfOrder::Refused);
+        scene.now = Millis(100_000);
+        scene.ledger.set_role(LedgerRole::Follows, scene.now);
+        for (source, second) in [(B, 52), (B, 68), (B, 84), (A, 96)] {
+            scene.ledger.on_acknowledged(source, &[sample(7, second)], scene.now);
+        }
+        for (source, second) in [failed, (A, 96)] {
+            scene.ledger.on_sent_before_restart(source, &[sample(7, second)], scene.now);
+        }
+        scene.ledger.set_role(LedgerRole::Leads, scene.now);
+        scene.drain_at(101);
+        let SampleCounts { filled, late, .. } = scene.counts(B);
+        assert_eq!((filled + scene.counts(A).stored, late), (7, 0), "{failed:?}");
+    }
+}
+
+#[test]
 fn a_silent_source_is_awaited_until_it_is_lost_or_the_window_is_over() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     assert!(scene.push(B, 52).is_none() && scene.poll_at(111).is_none());

@@ -8,8 +8,10 @@ use super::{GroupLedger, time_of};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
 use crate::ledger::rule::{LedgerRole, SEARCHED_MAX};
-use crate::ledger::state::held::{Custody, HeldSample, RequestId, RetryCause, State};
-use crate::ledger::state::link::Link;
+use crate::ledger::state::held::{
+    Custody, HeldRequest, HeldSample, RequestId, RetryCause, State, Turn,
+};
+use crate::ledger::state::link::{Link, SeriesIndex};
 use crate::ledger::state::series::Stamp;
 use crate::ledger::state::table::EntryPredictor;
 use crate::wire::remote_write::samples::{Kind, Sample};
@@ -61,6 +63,48 @@ impl GroupLedger {
         }
         series.into_iter().for_each(|series| self.drop_covered(series, now));
         self.send_later(request)
+    }
+
+    /// Treats the probes of another process as this one treats its own failed probes. As retries they
+    /// would go ahead of their series' fills, which the storage would then reject.
+    pub(super) fn put_probes_behind_fills(&mut self) {
+        let samples = self.held.iter().flat_map(|(_, it)| &it.samples);
+        let refused = samples.filter(|it| it.state.is_refused()).map(|it| it.series);
+        let mut series = Vec::from_iter(refused);
+        series.sort_unstable();
+        series.dedup();
+        for index in series {
+            for link in self.sent_across_fills(index) {
+                (self.held[link].state, self.held[link].turn) = (State::Waiting, Turn::Tried);
+                self.refused -= 1;
+                self.table[index].flight.remove_refused();
+            }
+        }
+    }
+
+    /// Returns the acknowledged samples of a series that were sent while another source's value waited
+    /// in an earlier round, for which nothing was sent.
+    fn sent_across_fills(&self, index: SeriesIndex) -> Vec<Link> {
+        let series = &self.table[index];
+        let Some(half) = series.estimator.interval().unpack().map(|it| it.half()) else {
+            return Vec::new();
+        };
+        let (mut sent, mut fill, mut found) = (series.stored().value_time, None, Vec::new());
+        for link in self.held.chain(series.held) {
+            let HeldSample { time, state, kind, .. } = self.held[link];
+            let HeldRequest { source, custody, .. } = self.held[link.request];
+            if !state.is_refused() {
+                let is_open = kind == Kind::Value && sent.is_some_and(|it| it + half < time);
+                fill = fill.or(is_open.then_some((source, time)));
+            } else if custody == Custody::Ledger
+                && fill.is_some_and(|(other, at)| other != source && at + half < time)
+            {
+                found.push(link);
+            } else {
+                (sent, fill) = (sent.max(Some(time)), None);
+            }
+        }
+        found
     }
 
     /// Records that another process had acknowledged the samples that it has sent in this request.
