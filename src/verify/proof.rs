@@ -11,6 +11,9 @@
 //! Neither holds if the storage has a *stranger*, a series without a computed name, with the very
 //! timestamps of the missing samples: those were stored then, under another name.
 //!
+//! A target that began or ended in its hole has a [`LoneEdge`]. That can speak against a sample,
+//! but proves none: a rule that dropped the whole target would look the same.
+//!
 //! # Limits
 //!
 //! For a rule's result, or a target that began or ended in the hole, `repair` can check the labels
@@ -40,6 +43,13 @@ pub const DELAY_MAX_MS: i64 = 3 * MINUTE_MS;
 pub struct Edges {
     hole: Range<i64>,
     interval: Interval,
+}
+
+/// The stored scrapes of a target that has them on only one side of its hole.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoneEdge {
+    edges: Edges,
+    side: Side,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,14 +121,9 @@ impl Edges {
             return Some(Edges { hole: scrapes.outage(pick.replica, time)?, interval });
         };
         interval = interval.max(up.interval_at(time));
-        // An outage that begins during a scrape takes a part of it, and may leave its `up`.
-        let rounds = [time, time + up.interval_at(time).0, time - up.interval_at(time).0];
-        let time = rounds.into_iter().find(|it| up.interval_at(time).is_free(&up.stored, *it))?;
-        let hole = match neighbours(&up.stored, time) {
-            [Some(before), Some(after)] => {
-                let [good_before, good_after] = good_neighbours(&up.stored, time);
-                good_before.unwrap_or(before).time..good_after.unwrap_or(after).time
-            }
+        let time = lost_round(up, time)?;
+        let hole = match stored_edges(up, time) {
+            [Some(before), Some(after)] => before..after,
             _ => scrapes.outage(pick.replica, time)?,
         };
         Some(Edges { hole, interval })
@@ -136,6 +141,24 @@ impl Edges {
             Side::Before => self.hole.start - far..self.hole.start - near + 1,
             Side::After => self.hole.end + near..self.hole.end + far + 1,
         }
+    }
+}
+
+impl LoneEdge {
+    pub fn of(series: &Paired, target: Option<&Target>, pick: &Pick) -> Option<LoneEdge> {
+        let (time, up) = (pick.sample.time, &target?.up);
+        let (edge, side) = match stored_edges(up, lost_round(up, time)?) {
+            [Some(before), None] => (before, Side::Before),
+            [None, Some(after)] => (after, Side::After),
+            _ => return None,
+        };
+        let interval = series.interval_at(time).max(up.interval_at(time));
+        Some(LoneEdge { edges: Edges { hole: edge..edge, interval }, side })
+    }
+
+    /// Returns the span whose samples the proof needs.
+    pub fn span(&self) -> Range<i64> {
+        self.edges.span(self.side, 0..5)
     }
 }
 
@@ -308,8 +331,13 @@ impl<'p> Prover<'p> {
         }
         let edges = Edges::of(hole.series, self.scrapes, hole.target, pick);
         let sides = edges.iter().flat_map(|it| [Side::Before, Side::After].map(|side| (it, side)));
+        let metric = hole.name.metric();
+        let of_lone_edge = LoneEdge::of(hole.series, target, pick)
+            .map(|it| self.evidence(metric, hole.target, &it.edges, it.side))
+            .filter(|it| *it != Evidence::Agrees);
         let evidence = sides
-            .map(|(edges, side)| self.evidence(hole.name.metric(), hole.target, edges, side))
+            .map(|(edges, side)| self.evidence(metric, hole.target, edges, side))
+            .chain(of_lone_edge)
             .max();
         let is_scrape_missing = match target.filter(|it| !it.rounds.is_empty()) {
             Some(Target { up, .. }) => up.interval_at(time).is_free(&up.stored, time),
@@ -341,7 +369,7 @@ impl<'p> Prover<'p> {
             && self.has_lived_in_hole(hole.series, time)
         {
             self.job.new_series.is_none().then_some(Reason::NewSeries)
-        } else if self.is_brief(hole.name.metric()) {
+        } else if self.is_brief(metric) {
             (!is_ordered).then_some(Reason::NewSeries)
         } else {
             Some(Reason::Unstored)
@@ -481,6 +509,19 @@ impl<'p> Prover<'p> {
             Evidence::None
         }
     }
+}
+
+/// Returns a time, or one in the next round on either side, for which the storage lacks a target's
+/// `up`. An outage that begins during a scrape takes a part of it, and may leave its `up`.
+fn lost_round(up: &Paired, time: i64) -> Option<i64> {
+    let rounds = [time, time + up.interval_at(time).0, time - up.interval_at(time).0];
+    rounds.into_iter().find(|it| up.interval_at(time).is_free(&up.stored, *it))
+}
+
+/// Returns the times of a target's stored scrapes around a time: good ones, if it has any.
+fn stored_edges(up: &Paired, time: i64) -> [Option<i64>; 2] {
+    let (good, any) = (good_neighbours(&up.stored, time), neighbours(&up.stored, time));
+    [0, 1].map(|side| Some(good[side].or(any[side])?.time))
 }
 
 /// Returns the nearest good scrapes around a time that have another good one behind them, from the

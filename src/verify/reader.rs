@@ -16,7 +16,7 @@ use super::absence::is_rule_like;
 use super::holes;
 use super::job::Job;
 use super::parts::Part;
-use super::proof::{DELAY_MAX_MS, Edges, good_neighbours};
+use super::proof::{DELAY_MAX_MS, Edges, LoneEdge, good_neighbours};
 use super::rounds::Interval;
 use super::scrapes::Scrapes;
 use super::selector::{Matcher, Selector};
@@ -260,8 +260,13 @@ impl Reader<'_> {
                 missing.iter().filter_map(|it| Edges::of(series, scrapes, target, it)),
             );
             edges.dedup();
-            spans.extend(edges.iter().flat_map(Edges::spans));
-            open.extend((!edges.is_empty()).then_some(series));
+            let target = target.map(|at| &scrapes.targets[at]);
+            let mut lone =
+                Vec::from_iter(missing.iter().filter_map(|it| LoneEdge::of(series, target, it)));
+            lone.dedup();
+            spans
+                .extend(edges.iter().flat_map(Edges::spans).chain(lone.iter().map(LoneEdge::span)));
+            open.extend((!edges.is_empty() || !lone.is_empty()).then_some(series));
         }
         // Only the first margin has been read for all series of a metric.
         let read = self.with_margin(MARGIN_MS);

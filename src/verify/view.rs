@@ -18,7 +18,8 @@ pub struct View {
     pub dropped: BTreeMap<Labels, Paired>,
     /// Stored series that have no computed name.
     pub strangers: BTreeMap<Labels, Vec<Sample>>,
-    /// The span that has been read without a break for the series that may have holes.
+    /// The span that has been read without a break for the slowest series that may have a hole. The
+    /// replicas' faster series may be known only within the first margin.
     pub near: Range<i64>,
     /// From the earliest span that has been read for them to the latest.
     pub read: Range<i64>,

@@ -189,6 +189,8 @@ fn seeds_that_have_failed_hold() {
     assert_pinned(&[52_001_574, 52_001_796, 53_000_252, 53_000_619], |it| repair(*it));
     // A probe finds failed scrapes, and misses the good ones that show a former rule.
     assert_pinned(&[179_902_439_400_536], |it| repair(*it));
+    // A target begins in a hole of its own, and only the scrapes after it show a former rule.
+    assert_pinned(&[179_905_336_701_502], |it| repair(*it));
 }
 
 #[test]

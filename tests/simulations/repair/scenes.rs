@@ -177,6 +177,27 @@ fn the_edge_of_a_long_hole_is_found_between_two_probes() {
 }
 
 #[test]
+fn the_only_edge_of_a_targets_own_hole_shows_a_rule_that_dropped_the_series() {
+    // The target begins in its hole, or ends there. The rule's trace lies between two probes.
+    let cases =
+        [(1600..3600, 0..2600, 0..2800, 1600..1705), (0..3305, 2300..3600, 2100..3600, 3200..3305)];
+    for (lives, lost, dropped, span) in cases {
+        let mut scene = Scene::new(0..0);
+        for metric in ["up", "work", "load"] {
+            let value = |_, second| lives.contains(&second).then_some(1.0);
+            scene.add(&format!("{metric} job=job0 instance=y"), value);
+        }
+        scene.lose("{instance='y'}", lost);
+        scene.lose("work", dropped);
+        scene.job.span = START + span.start * 1000..START + span.end * 1000;
+        scene.job.new_series = Some(Labels::default());
+        scene.run();
+        let written = [scene.written("work").len(), scene.written("load").len()];
+        assert_eq!(written, [0, 7], "{lives:?}");
+    }
+}
+
+#[test]
 fn a_pod_that_the_standby_has_dropped_later_ends_with_the_stored_replica() {
     let mut scene = Scene::new(0..0);
     scene.add("up job=job0 instance=old", |replica, second| {
