@@ -14,6 +14,9 @@
 //! A target that began or ended in its hole has a [`LoneEdge`]. That can speak against a sample,
 //! but proves none: a rule that dropped the whole target would look the same.
 //!
+//! `--new-series` writes a sample without a proof, but none that something speaks against: an edge,
+//! or another target whose scrapes of that time are stored without a series of the same metric.
+//!
 //! # Limits
 //!
 //! For a rule's result, or a target that began or ended in the hole, `repair` can check the labels
@@ -96,6 +99,7 @@ pub struct Prover<'p> {
     evidence: BTreeMap<EdgeKey<'p>, Evidence>,
     renamed: BTreeMap<(usize, i64), bool>,
     brief: BTreeMap<&'p str, bool>,
+    dropped: BTreeMap<(&'p str, i64), bool>,
 }
 
 /// The empty rounds between two stored samples of a series, of which either may be lacking.
@@ -189,6 +193,7 @@ impl<'p> Prover<'p> {
             evidence: BTreeMap::new(),
             renamed: BTreeMap::new(),
             brief: BTreeMap::new(),
+            dropped: BTreeMap::new(),
         }
     }
 
@@ -367,6 +372,7 @@ impl<'p> Prover<'p> {
             && !is_skipped
             && is_scrape_missing
             && self.has_lived_in_hole(hole.series, time)
+            && !self.is_dropped_meanwhile(metric, time, hole.series.interval_at(time))
         {
             self.job.new_series.is_none().then_some(Reason::NewSeries)
         } else if self.is_brief(metric) {
@@ -374,6 +380,24 @@ impl<'p> Prover<'p> {
         } else {
             Some(Reason::Unstored)
         }
+    }
+
+    /// Returns whether a target's stored scrapes around a time lack one of their series of a
+    /// metric. A series that is stored before and after that time is taken for lost.
+    fn is_dropped_meanwhile(&mut self, metric: &'p str, time: i64, interval: Interval) -> bool {
+        // Thousands of targets share one answer for each round.
+        let time = time - time.rem_euclid(interval.0) + interval.0 / 2;
+        let is_dropped = |target: Option<usize>, &(name, series): &(&Labels, &Paired)| {
+            let (all, reach) = (hole_around(&series.stored, time), 3 * series.interval_at(time).0);
+            let span = all.start.max(time - reach)..all.end.min(time + reach);
+            let around = neighbours(&series.stored, time);
+            around.contains(&None) && self.is_skipped(&Hole { name, series, target, around, span })
+        };
+        let is_dropped = self.dropped.get(&(metric, time)).copied().unwrap_or_else(|| {
+            self.groups[metric].iter().any(|(at, all)| all.iter().any(|it| is_dropped(*at, it)))
+        });
+        self.dropped.insert((metric, time), is_dropped);
+        is_dropped
     }
 
     /// Returns whether a replica still has its scrapes from before a hole. Else its silence about a

@@ -198,6 +198,28 @@ fn the_only_edge_of_a_targets_own_hole_shows_a_rule_that_dropped_the_series() {
 }
 
 #[test]
+fn another_targets_stored_scrapes_show_a_rule_that_dropped_a_pods_series_meanwhile() {
+    // The pod outlives its hole or not. The last lack is a loss, as it is stored on both sides.
+    for (lacks, expected) in [(0..1900, 0), (1550..3600, 0), (0..0, 7), (1550..1900, 7)] {
+        for lives in [1600..1750, 1600..3600] {
+            let mut scene = Scene::new(0..0);
+            scene.add("work job=job0 instance=x", |_, _| Some(1.0));
+            for metric in ["up", "work", "load"] {
+                let value = |_, second| lives.contains(&second).then_some(1.0);
+                scene.add(&format!("{metric} job=job0 instance=y"), value);
+            }
+            scene.lose("{instance='y'}", 0..2000);
+            scene.lose("work", lacks.clone());
+            scene.job.span = START + 1_600_000..START + 1_705_000;
+            scene.job.new_series = Some(Labels::default());
+            scene.run();
+            let written = ["work{instance='y'}", "load"].map(|it| scene.written(it).len());
+            assert_eq!(written, [expected, 7], "{lacks:?} {lives:?}");
+        }
+    }
+}
+
+#[test]
 fn a_pod_that_the_standby_has_dropped_later_ends_with_the_stored_replica() {
     let mut scene = Scene::new(0..0);
     scene.add("up job=job0 instance=old", |replica, second| {
