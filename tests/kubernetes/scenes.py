@@ -153,8 +153,9 @@ def restart_in_outage(stage):
     wait_ready(replaced=old)
 
 
-@scene()
+@scene(doubled=1, reordered=1)
 def scale_to_3_and_back(stage):
+    """The way back stops two of three pods at once, so the next leader may have no records."""
     stage.upgrade("--set replicas=3", 3)
     time.sleep(20)
     stage.upgrade("--set replicas=2")
