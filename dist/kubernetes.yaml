@@ -129,9 +129,9 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9092"
     spec:
-      # More than the process needs to end: 28 s to give its groups away, and
+      # More than the pod needs to end: the pause of preStop, 28 s to give its groups away, and
       # shutdown_timeout.
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 65
       automountServiceAccountToken: false
       # The program reads no service names from its environment.
       enableServiceLinks: false
@@ -218,6 +218,11 @@ spec:
             httpGet: {path: /-/ready, port: admin}
             periodSeconds: 2
             failureThreshold: 2
+          # The Service sends new connections to a deleted pod for a moment longer. If the pod were gone by then, such a
+          # request would hang until the sender's remote_timeout. Before Kubernetes 1.30, remove `lifecycle`.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

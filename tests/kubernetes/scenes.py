@@ -153,7 +153,7 @@ def restart_in_outage(stage):
     wait_ready(replaced=old)
 
 
-@scene(doubled=1, reordered=1)
+@scene()
 def scale_to_3_and_back(stage):
     """The way back stops two of three pods at once, so the next leader may have no records."""
     stage.upgrade("--set replicas=3", 3)

@@ -36,9 +36,9 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      # More than the process needs to end: 28 s to give its groups away, and
+      # More than the pod needs to end: the pause of preStop, 28 s to give its groups away, and
       # shutdown_timeout.
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 65
       {{- with include "highlander.account" . }}
       serviceAccountName: {{ . }}
       {{- end }}
@@ -125,6 +125,13 @@ spec:
             httpGet: {path: /-/ready, port: admin}
             periodSeconds: 2
             failureThreshold: 2
+          {{- if semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version }}
+          # The Service sends new connections to a deleted pod for a moment longer. If the pod were gone by then, such a
+          # request would hang until the sender's remote_timeout.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
+          {{- end }}
           securityContext: {{- include "highlander.containerSecurity" . | nindent 12 }}
           resources: {{- toYaml $resources | nindent 12 }}
           volumeMounts:

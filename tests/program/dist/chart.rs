@@ -194,6 +194,16 @@ fn pods_are_spread_unless_the_values_place_them() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn a_deleted_pod_pauses_before_it_stops_where_kubernetes_can_do_that() {
+    for (kubernetes, expected) in [("1.29.0", None), ("1.30.0", Some(5))] {
+        let all = rendered_for(kubernetes, &[]);
+        let hook = &pod_of(&all)["containers"][0]["lifecycle"]["preStop"];
+        assert_eq!(hook["sleep"]["seconds"].as_u64(), expected, "{kubernetes}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn pods_may_share_a_machine_and_a_disk_needs_no_ephemeral_storage() {
     let soft = rendered(&["podAntiAffinity=soft", "persistence.size=5Gi"]);
     let rules = pod_of(&soft)["affinity"]["podAntiAffinity"].as_object().expect("rules");

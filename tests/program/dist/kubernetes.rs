@@ -232,7 +232,8 @@ fn a_pod_has_no_rights_a_key_and_time_to_end() {
     let config = configuration();
     assert_eq!(config["shutdown_timeout"], format!("{SHUTDOWN_SECONDS}s"));
     let grace = pod["terminationGracePeriodSeconds"].as_u64().expect("a number");
-    assert!(grace > end_seconds(), "{grace}");
+    let pause = &container(&set)["lifecycle"]["preStop"]["sleep"]["seconds"];
+    assert!(grace > pause.as_u64().expect("a pause before SIGTERM") + end_seconds(), "{grace}");
 
     // Each mounted volume exists, and holds the files that the configuration and the flags name.
     let mounts = container(&set)["volumeMounts"].as_array().expect("a list");
