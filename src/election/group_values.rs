@@ -184,8 +184,8 @@ impl Tenant {
     }
 }
 
-/// Adds a request with series to the evidence, and returns its group. Of `targets`, only those of the
-/// request are read or changed.
+/// Adds a request with series to the evidence, and returns its group. Unless that changes `client`,
+/// only the request's own `targets` are read or changed.
 fn learn(
     client: &mut Client,
     targets: &mut ForeignTargets,
@@ -197,13 +197,22 @@ fn learn(
         let known = tally.targets().filter_map(|it| targets.get(&it));
         known.map(|it| it.weight).max().unwrap_or_default()
     };
+    let group_before = client.only_group().map(Name::from);
     client.learn(tallies, origin, weight_against, now);
+    // The targets that came before the majority was known would otherwise be noted a round later.
+    if let Some(group) = client.only_group()
+        && Some(group) != group_before.as_deref()
+        && !client.is_shared()
+    {
+        note_targets(targets, client.shown_targets(), (client, group), now);
+    }
     let found = match client.own_value_among(tallies) {
         Some(group) => Found { group: group.into(), is_unattributed: false },
         None => guess(client, targets, tallies, origin.connection),
     };
-    if let Some(weight) = client.targets_of_own(&found.group).filter(|_| !found.is_unattributed) {
-        note_targets(targets, tallies, (&found.group, weight), now);
+    if client.targets_of_own(&found.group).is_some() && !found.is_unattributed {
+        let named = tallies.iter().flat_map(|it| it.targets().map(|target| (&*it.value, target)));
+        note_targets(targets, named, (client, &found.group), now);
     }
     client.last_group.clone_from(&found.group);
     found
@@ -240,20 +249,22 @@ fn guess(
     }
 }
 
-/// Records that the request's targets with other values belong to its group.
-fn note_targets(
+/// Records that a sender's targets with other values belong to its group.
+fn note_targets<'v>(
     targets: &mut ForeignTargets,
-    tallies: &[GroupTally],
-    (group, weight): (&[u8], u64),
+    values_and_targets: impl Iterator<Item = (&'v [u8], u64)>,
+    (client, group): (&Client, &[u8]),
     now: Millis,
 ) {
-    for (tally, target) in tallies.iter().flat_map(|it| it.targets().map(move |at| (it, at))) {
-        if *tally.value == *group {
+    let weight = client.targets(group);
+    for (value, target) in values_and_targets {
+        if value == group {
             targets.remove(&target);
             continue;
         }
         let contested_at = targets.get(&target).and_then(|before| {
-            if *before.group == *group { before.contested_at } else { Some(now) }
+            let is_same_sender = *before.group == *group || client.may_have_guessed(&before.group);
+            if is_same_sender { before.contested_at } else { Some(now) }
         });
         let group = group.into();
         targets.insert(target, ForeignTarget { group, weight, contested_at, heard_at: now });

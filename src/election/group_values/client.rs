@@ -139,6 +139,17 @@ impl Client {
         own.next().filter(|_| own.next().is_none())
     }
 
+    /// Returns the targets whose `up` it has sent, each with its value. Of many, it knows only some.
+    pub fn shown_targets(&self) -> impl Iterator<Item = (&[u8], u64)> {
+        self.values.iter().flat_map(|(name, it)| it.targets.hashes().map(|hash| (&**name, hash)))
+    }
+
+    /// Returns whether its first requests may have gone to this group, before it showed its own.
+    pub fn may_have_guessed(&self, group: &[u8]) -> bool {
+        let is_alone_with_it = !self.is_shared() && self.values.contains_key(group);
+        self.is_young() && (is_alone_with_it || self.is_foreign(group))
+    }
+
     /// Returns whether several senders have this address.
     pub fn is_shared(&self) -> bool {
         self.is_pooled || self.has_several_replicas

@@ -31,6 +31,10 @@ impl TargetCount {
         self.0.get(smaller).map_or(kept, |it| of_spacing(it).max(kept))
     }
 
+    pub fn hashes(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().map(|it| it.0)
+    }
+
     /// Forgets the targets that have not come since `time`.
     pub fn forget_before(&mut self, time: Millis) {
         self.0.retain(|it| it.1 >= time);

@@ -1,3 +1,6 @@
+use rand::rngs::Xoshiro256PlusPlus as Dice;
+use rand::seq::SliceRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
 use twox_hash::XxHash3_64;
 
 use super::saved::Saved;
@@ -102,6 +105,53 @@ fn a_replica_at_a_new_address_learns_from_the_targets_of_the_other() {
     Line::at(1).send(values, "disks+1, east+123 disks+12");
     assert!(values.is_foreign(b"", b"disks") && !values.is_foreign(b"", b"east"));
     assert_eq!(Line::at(2).send(values, "disks+1, disks+2 east, east+1"), "east, east, east");
+}
+
+#[test]
+fn a_new_replica_finds_its_group_by_a_target_that_came_before_the_others_majority() {
+    for first_round in [
+        "disks+1, east+1, east+2",
+        "east+1, disks+1, east+2",
+        "east+1, disks+1, disks+2, east+2, east+3",
+    ] {
+        let values = &mut GroupValues::default();
+        Line::at(1).send(values, first_round);
+        assert_eq!(Line::at(2).send(values, "disks+1"), "east", "{first_round}");
+        assert_eq!(Line::at(3).send(values, "east+1"), "east", "{first_round}");
+    }
+}
+
+#[test]
+fn a_senders_first_guesses_leave_no_doubt_about_its_targets_in_any_order() {
+    for seed in 0..500 {
+        let (dice, values) = (&mut Dice::seed_from_u64(seed), &mut GroupValues::default());
+        let mut targets = ["east+0", "east+1", "east+2", "a+0", "b+0", "c+0", "x+0", "y+0", "z+0"];
+        targets.shuffle(dice);
+        // A request can end anywhere, also between a target's series and its `up`.
+        let parts = targets.iter().flat_map(|it| [&it[..it.len() - 2], it]);
+        let round =
+            String::from_iter(parts.flat_map(|it| [it, [" ", ", "][dice.random_range(0..2)]]));
+        Line::at(1).send(values, round.repeat(2).trim_end_matches([',', ' ']));
+        for (address, target) in (2..).zip(targets) {
+            assert_eq!(Line::at(address).send(values, target), "east", "{target} after {round}");
+        }
+    }
+}
+
+#[test]
+fn at_a_shared_address_a_guess_that_proved_foreign_contests_no_target() {
+    let values = &mut GroupValues::default();
+    Line { replica: 1, ..Line::at(1) }.send(values, "a+1 b+1");
+    Line::at(1).send(values, "east+123 a+1 b+1");
+    assert_eq!(Line::at(2).send(values, "b+1"), "east");
+}
+
+#[test]
+fn the_earlier_targets_of_a_shared_address_are_given_to_no_group() {
+    let values = &mut GroupValues::default();
+    Line { replica: 1, ..Line::at(1) }.send(values, "disks+1");
+    Line::at(1).send(values, "east+123 disks+2");
+    assert_eq!(Line::at(2).send(values, "disks+1"), "disks");
 }
 
 #[test]
