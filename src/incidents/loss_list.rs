@@ -388,6 +388,20 @@ impl LossList {
         });
     }
 
+    /// Ends and withdraws this node's silences of a group that began at `since` or later.
+    pub fn withdraw_silences_since(&self, group: &GroupLabels, since: UnixMillis, now: UnixMillis) {
+        let entries = self.entries.load();
+        let listed = entries.all.iter().filter(|it| {
+            (it.cause, it.group.as_ref()) == (LossCause::Silence, Some(group))
+                && it.from >= since
+                && it.acknowledged.is_none()
+        });
+        for silence in listed {
+            self.end_silence(group, now);
+            self.withdraw_silence(group, silence.from, now);
+        }
+    }
+
     /// Lists that a group is gone for good. As an entry, that reaches all nodes and outlasts a restart.
     pub fn retire(&self, group: GroupLabels, now: UnixMillis) {
         let loss = Loss::new(LossCause::Silence, RETIRED_MESSAGE.into(), now);

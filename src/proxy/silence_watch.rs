@@ -19,6 +19,8 @@ use crate::ledger::io::registry::LedgerRegistry;
 /// While memory is short, each health tick evicts one in so many spare groups. Their memory is
 /// free only afterwards, so evicting all would overshoot.
 const EVICTED_PARTS: usize = 4;
+/// Two ticks can convert the same moment to slightly different Unix times.
+const CLOCKS_DRIFT_MAX: Millis = Millis(1_000);
 
 /// The last activity of one group, which outlasts its sources.
 #[derive(Debug, Default)]
@@ -49,7 +51,8 @@ impl SilenceWatch {
         let leads = group.view().role == NodeRole::Leader;
         // A follower does not hear all sources, but it sees the leader's low mark move.
         is_silent &= leads || group.marks.inherited_tracked_since.time() <= at.unix_at(since);
-        let heard_for = since.since(*self.first_heard_at.get_or_insert(since));
+        let first_heard_at = *self.first_heard_at.get_or_insert(since);
+        let heard_for = since.since(first_heard_at);
         self.is_confirmed |= matches!(group.view().role, NodeRole::Relay(_) | NodeRole::Mirror);
         // The requests before a sender's first `up` may have only an exporter's value of the group's label.
         let is_of_exporter = !self.is_confirmed && heard_for < SENDER_LAG_MAX;
@@ -61,9 +64,12 @@ impl SilenceWatch {
         let is_labelled = ledgers.context.settings.load().has_group_labels && self.has_sent_metrics;
         let is_foreign = is_labelled && heard_for < TARGETS_SHOWN_AFTER && is_of_targets();
         if is_foreign && !group.is_foreign() {
-            // The senders' own groups may have stored the same round, or the next one.
-            let (labels, assumptions) = (group.name.labels(), &ledgers.context.losses.assumptions);
-            assumptions.expect_rejections(labels, Ground::ForeignGroup, [at.unix_now; 2]);
+            let (labels, losses) = (group.name.labels(), &ledgers.context.losses);
+            // Its senders were not silent: they had moved on to their own groups.
+            let began = at.unix_at(first_heard_at).before(CLOCKS_DRIFT_MAX);
+            losses.withdraw_silences_since(&labels, began, at.unix_now);
+            // Those groups may have stored the same round, or the next one.
+            losses.assumptions.expect_rejections(labels, Ground::ForeignGroup, [at.unix_now; 2]);
         }
         group.set_foreign(is_foreign);
         group.set_stray(is_foreign || is_labelled && is_of_exporter);

@@ -166,6 +166,26 @@ fn a_scrape_in_a_group_of_a_targets_value_is_sent_at_once_and_its_rejection_is_n
 }
 
 #[test]
+fn the_silence_of_a_group_is_no_loss_once_its_name_proves_to_be_a_targets_value() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, |cli| {
+        as_for_mimir(cli);
+        soon_lost(cli);
+    });
+    let push = |all: &[(&str, &str)]| {
+        assert_eq!(ask(&rig.proxy, &labelled("0", all, now_ms())).status, 204)
+    };
+    let is_listed = || rig.status()["losses"].to_string().contains(r#""group":"disks""#);
+    push(&[("up", "disks")]);
+    until("the silence is listed", is_listed);
+    until("the group is gone", || {
+        push(&[("up", "east"), ("up", "east"), ("work", "disks")]);
+        groups(&rig.proxy) == ["east"]
+    });
+    assert!(!is_listed(), "{}", rig.status());
+}
+
+#[test]
 fn group_labels_need_no_replica_labels() {
     let storage = Storage::start(|_| Verdict::take());
     let rig = rig_with(&storage, |cli| cli.group_labels = vec!["cluster,job".into()]);
