@@ -45,7 +45,7 @@ impl SourceResolver {
     pub fn leave_group_of_labels(&mut self) {
         if self.is_grouped_by_labels {
             self.has_group_of_client = false;
-            self.move_to(Box::default());
+            self.move_to(Box::default(), false);
         }
     }
 
@@ -79,19 +79,21 @@ impl SourceResolver {
         if found.is_unattributed {
             core.handle.grouping_error.note(now, || unattributed(origin.address, &tallies[0]));
         }
+        let is_correction = origin.connection.is_some() && !self.is_pooled;
         self.has_group_of_client = true;
-        self.move_to(found.group);
+        self.move_to(found.group, is_correction);
         Some(())
     }
 
-    fn move_to(&mut self, group: Box<[u8]>) {
+    /// `is_correction` means that the sender is that of the last request, whose group was a guess.
+    fn move_to(&mut self, group: Box<[u8]>, is_correction: bool) {
         if let Some(identity) =
             self.identity_from_head.as_mut().filter(|it| it.group.group != group)
         {
             identity.group.group = group;
             let moved = identity.clone();
             (self.replica, self.sender_value) = (None, None);
-            self.claim(moved, false);
+            self.claim(moved, is_correction);
         }
     }
 }

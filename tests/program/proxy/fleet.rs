@@ -186,6 +186,24 @@ fn the_silence_of_a_group_is_no_loss_once_its_name_proves_to_be_a_targets_value(
 }
 
 #[test]
+fn a_connection_whose_group_is_corrected_does_not_pass_for_a_balancers() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, as_for_mimir);
+    let mut client = rig.proxy.connect();
+    for all in [&[("up", "disks")][..], &[("up", "east"); 3]] {
+        assert_eq!(client.ask(&labelled("0", all, now_ms())).status, 204);
+    }
+    let is_connected = || {
+        let groups = rig.proxy.running.admin_state.groups.all();
+        let (_, east) = groups.iter().find(|it| it.0.labels().1 == "east").expect("it has pushed");
+        east.sources().all.iter().any(|it| it.presence().connected)
+    };
+    assert!(is_connected());
+    drop(client);
+    until("the source counts as disconnected", || !is_connected());
+}
+
+#[test]
 fn group_labels_need_no_replica_labels() {
     let storage = Storage::start(|_| Verdict::take());
     let rig = rig_with(&storage, |cli| cli.group_labels = vec!["cluster,job".into()]);
