@@ -278,6 +278,9 @@ impl GroupLedger {
             met.own_samples += usize::from(has_own);
             if has_own {
                 met.gap |= is_in_gap;
+                // A standby's own retries would renew the refusal, for samples that nobody counts on.
+                let refused =
+                    refused.filter(|it| !it.is_senders_business() || self.outage.is_ongoing());
                 let refused = refused.map(|it| it.source);
                 met.refused = met.refused.filter(|it| *it != source).or(refused).or(met.refused);
             }

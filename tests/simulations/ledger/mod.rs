@@ -164,6 +164,8 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
         Plan::with_changing_series(9_057_405),
         // A series has copied a short interval, which its `up` corrects just afterwards.
         Plan::with_own_counters_and_any_fault(179_907_456_400_090),
+        // A standby keeps retrying an old request that the storage refuses.
+        Plan::with_hindrances(179_907_456_400_553),
         // Memory is short during a long Retry-After.
         Plan::with_hindrances(9_076_002),
         // No source is live, and the storage refuses a standby's marker for ever.
