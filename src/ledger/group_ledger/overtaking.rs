@@ -183,6 +183,7 @@ impl GroupLedger {
             return Some(now);
         }
         let is_certain = self.targets.is_interval_certain(scope, series.estimator)
+            && !self.targets.is_interval_outdated(scope, series.estimator)
             && self.rule(index, series.stored()).packed_interval(first)
                 == series.estimator.interval();
         (kind == Kind::Value && follows_value && !is_certain)

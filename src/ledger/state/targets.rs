@@ -281,10 +281,14 @@ impl Targets {
     /// Returns whether a series' interval has been seen twice, in the series or in its target's `up`.
     pub fn is_interval_certain(&self, scope: Scope, series: IntervalEstimator) -> bool {
         let ups = || self.ups(scope).map(|it| it.estimator);
-        // A scraped series' distances are copies of an estimate that its `up` may have corrected.
-        let has_recurred = series.has_recurred() && !series.is_scraped();
         ups().all(|it| it.has_recurred())
-            && (has_recurred || ups().any(|it| it.interval() == series.interval()))
+            && (series.has_recurred() || ups().any(|it| it.interval() == series.interval()))
+    }
+
+    /// Returns whether a scraped series has copied an interval that its `up` has since corrected.
+    pub fn is_interval_outdated(&self, scope: Scope, series: IntervalEstimator) -> bool {
+        series.is_scraped()
+            && self.ups(scope).all(|it| it.estimator.interval() != series.interval())
     }
 
     /// Returns whether a series' interval may still be the distance across a gap. A scraped series
