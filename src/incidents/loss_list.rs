@@ -603,6 +603,21 @@ mod tests {
     }
 
     #[test]
+    fn withdrawing_a_groups_silences_spares_older_ones_and_other_groups() {
+        let list = LossList::default();
+        let [group, other] = ["a", "b"].map(|it| (String::new(), it.to_string()));
+        list.begin_silence(group.clone(), UnixMillis(5));
+        list.end_silence(&group, UnixMillis(9));
+        list.begin_silence(group.clone(), UnixMillis(10));
+        list.begin_silence(other, UnixMillis(11));
+        list.withdraw_silences_since(&group, UnixMillis(10), UnixMillis(12));
+        let listed =
+            Vec::from_iter(list.all().iter().map(|it| (it.from.0, it.noted, it.acknowledged)));
+        let now = Some(UnixMillis(12));
+        assert_eq!(listed, [(11, None, None), (10, now, now), (5, Some(UnixMillis(9)), None)]);
+    }
+
+    #[test]
     fn a_full_list_forgets_the_stretch_that_has_rested_longest() {
         let list = LossList::default();
         let groups = (0..LOSSES_MAX).chain([0, LOSSES_MAX]);
