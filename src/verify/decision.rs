@@ -88,8 +88,10 @@ impl<'d> Decider<'d> {
             });
             fills.extend((!fill.picks.is_empty()).then_some(fill));
         }
-        // The storage's selector can be wider than the part, where rules change its labels.
-        for (name, stored) in view.strangers.iter().filter(|it| selector.matches(it.0)) {
+        // The storage's selector can be wider than the part, where rules change its labels. A stranger
+        // with a value of its own in place of the sender's may be any sender's.
+        let is_counted = |name| selector.matches(name) && self.sender.has_identity(name);
+        for (name, stored) in view.strangers.iter().filter(|it| is_counted(it.0)) {
             if let stored @ [first, ..] = within(stored, &self.window) {
                 tally.stored_samples += stored.len() as u64;
                 tally.foreign.add(stored.len() as u64, name, first.time);

@@ -19,6 +19,7 @@ pub mod converted;
 pub mod counters;
 pub mod decision;
 pub mod holes;
+pub mod identity;
 pub mod intervals;
 pub mod io;
 pub mod job;

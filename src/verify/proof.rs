@@ -25,6 +25,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::identity::IdentityValues;
 use super::job::Job;
 use super::rounds::{Interval, Pick};
 use super::scrapes::{Scrape, Scrapes, Target};
@@ -75,7 +76,7 @@ struct Strangers<'s> {
     by_time: BTreeMap<&'s str, BTreeMap<i64, Vec<&'s Labels>>>,
     /// The sorted times of the sender's strangers, by metric, job and instance.
     by_target: BTreeMap<[&'s str; 3], Vec<i64>>,
-    sender: &'s Sender,
+    identity: IdentityValues,
 }
 
 /// The target, or `None` for all, and then the metric, the side, its stored scrape and the
@@ -187,8 +188,11 @@ impl<'p> Prover<'p> {
             scrapes,
             now,
             groups,
-            strangers: Strangers::of(&view.strangers, sender),
-            stranger_scrapes: Strangers::of(&scrapes.strangers, sender),
+            strangers: Strangers::of(&view.strangers, view.identity_values(sender)),
+            stranger_scrapes: Strangers::of(
+                &scrapes.strangers,
+                IdentityValues::of(sender, scrapes.targets.iter().map(|it| &it.name)),
+            ),
             newest_stored: newest.unwrap_or(i64::MIN),
             evidence: BTreeMap::new(),
             renamed: BTreeMap::new(),
@@ -360,6 +364,8 @@ impl<'p> Prover<'p> {
         let evidence = evidence.unwrap_or(Evidence::None);
         if evidence == Evidence::Renamed {
             Some(Reason::OtherName)
+        } else if self.lacks_earlier_identity(hole, pick) {
+            Some(Reason::Unstored)
         } else if evidence == Evidence::Agrees
             && !is_skipped
             && (is_scrape_missing || !hole.series.stored.is_empty())
@@ -380,6 +386,16 @@ impl<'p> Prover<'p> {
         } else {
             Some(Reason::Unstored)
         }
+    }
+
+    /// Returns whether a series' name has the external labels, and all scrapes that are stored before
+    /// a sample have values of their own. Those keep their names when an external label changes.
+    fn lacks_earlier_identity(&self, hole: &Hole<'_>, pick: &Pick) -> bool {
+        let is_earlier = |time: Option<i64>| time.is_some_and(|it| it < pick.sample.time);
+        hole.around[0].is_none()
+            && self.sender.has_identity(hole.name)
+            && is_earlier(self.scrapes.stored(pick.replica).first().copied())
+            && !is_earlier(self.scrapes.first_with_identity(pick.replica))
     }
 
     /// Returns whether a target's stored scrapes around a time lack one of their series of a
@@ -566,9 +582,9 @@ fn hole_around(stored: &[Sample], time: i64) -> Range<i64> {
 }
 
 impl<'s> Strangers<'s> {
-    fn of(all: &'s BTreeMap<Labels, Vec<Sample>>, sender: &'s Sender) -> Strangers<'s> {
+    fn of(all: &'s BTreeMap<Labels, Vec<Sample>>, identity: IdentityValues) -> Strangers<'s> {
         let mut strangers =
-            Strangers { by_time: BTreeMap::new(), by_target: BTreeMap::new(), sender };
+            Strangers { by_time: BTreeMap::new(), by_target: BTreeMap::new(), identity };
         for (labels, samples) in all {
             let of_metric = strangers.by_time.entry(labels.metric()).or_default();
             for sample in samples {
@@ -577,7 +593,7 @@ impl<'s> Strangers<'s> {
                     known.push(labels);
                 }
             }
-            if labels.has(INSTANCE) && sender.has_identity(labels) {
+            if labels.has(INSTANCE) && strangers.identity.allow(labels) {
                 strangers
                     .by_target
                     .entry(address(labels))
@@ -596,7 +612,7 @@ impl<'s> Strangers<'s> {
         // The rule of that time may have changed the instance too.
         let is_related = |stranger: &&Labels| {
             ["", name.value(INSTANCE)].contains(&stranger.value(INSTANCE))
-                || self.sender.has_identity(stranger)
+                || self.identity.allow(stranger)
                     && (!name.has(INSTANCE) || stranger.value(JOB) == name.value(JOB))
         };
         series.own.iter().map(|it| within(it, span)).any(|own| {

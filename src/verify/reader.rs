@@ -73,7 +73,7 @@ impl Reader<'_> {
         if self.looks_at_other_senders() {
             selector
         } else {
-            selector.and(view.sender_matchers(self.sender))
+            selector.and(view.identity_values(self.sender).matchers(&self.sender.added))
         }
     }
 
@@ -110,8 +110,9 @@ impl Reader<'_> {
             span,
             part.size,
         )?;
+        let identity = view.identity_values(self.sender);
         view.add_stored(self.sender, self.job, answer, |it| {
-            self.sender.has_identity(it) || self.looks_at_other_senders()
+            identity.allow(it) || self.looks_at_other_senders()
         });
         view.read = view.read.start.min(span.start)..view.read.end.max(span.end);
         Ok(())

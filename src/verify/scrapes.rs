@@ -54,6 +54,8 @@ struct ReplicaScrapes {
     own: Vec<i64>,
     /// The stored scrapes of those targets, whichever replica made them.
     stored: Vec<i64>,
+    /// The first of those whose name has the sender's identity.
+    first_with_identity: Option<i64>,
     /// The stored scrapes that this replica made.
     delivered: Vec<i64>,
     /// The scrapes of this replica that are stored, or chosen for an empty round.
@@ -81,7 +83,7 @@ impl Scrapes {
                 if is_sent && !up.is_shared() && (up.rivals.is_empty() || !up.stored.is_empty()) {
                     to_plan.push((scrapes.targets.len(), view.near.clone()));
                 }
-                scrapes.add(Target { name, up, rounds: Vec::new() });
+                scrapes.add(Target { name, up, rounds: Vec::new() }, sender);
             }
         }
         for replica in &mut scrapes.replicas {
@@ -107,8 +109,10 @@ impl Scrapes {
         scrapes
     }
 
-    fn add(&mut self, target: Target) {
+    fn add(&mut self, target: Target, sender: &Sender) {
         let up = &target.up;
+        let first =
+            up.stored.first().filter(|_| sender.has_identity(&target.name)).map(|it| it.time);
         for origin in up.origins.iter().filter(|_| !up.is_shared()) {
             let known = self.by_address.entry(address_of(&origin.labels)).or_default();
             known.push((origin.labels.clone(), self.targets.len()));
@@ -116,6 +120,8 @@ impl Scrapes {
         for (own, replica) in up.own.iter().zip(&mut self.replicas).filter(|it| !it.0.is_empty()) {
             replica.own.extend(own.iter().map(|it| it.time));
             replica.stored.extend(up.stored.iter().map(|it| it.time));
+            replica.first_with_identity =
+                replica.first_with_identity.into_iter().chain(first).min();
             replica.shortest_interval =
                 [replica.shortest_interval, up.interval].into_iter().flatten().min();
         }
@@ -302,6 +308,11 @@ impl Scrapes {
     /// Returns the times of the stored scrapes of a replica's targets.
     pub fn stored(&self, replica: usize) -> &[i64] {
         &self.replicas[replica].stored
+    }
+
+    /// Returns the time of the first of those that is stored with the sender's external labels.
+    pub fn first_with_identity(&self, replica: usize) -> Option<i64> {
+        self.replicas[replica].first_with_identity
     }
 
     /// Returns the stored scrapes of a replica's targets around a time, if the storage has lost all

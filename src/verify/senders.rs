@@ -53,6 +53,8 @@ struct Fit {
     identity: Labels,
     /// The stored series has samples of the witness, and not only its name.
     has_samples: bool,
+    /// The witness has a label of an external one's name, so it can't show what becomes of that.
+    hides_external: bool,
     /// Entries under whose names the storage has no witness, although it has another entry's.
     refuted: Vec<usize>,
 }
@@ -358,8 +360,10 @@ fn explain(
     replica_labels
         .extend(dropped.filter(|it| is_replica_like(it) || is_nowhere(it)).map(str::to_owned));
     let all = [&naming.replica_labels[..], &replica_labels].concat();
-    let name =
-        Naming { replica_labels: all, ..naming.clone() }.namer().name(entry, &witness.labels)?;
+    let settled = Naming { replica_labels: all, ..naming.clone() };
+    let name = settled.namer().name(entry, &witness.labels)?;
+    let plain = witness.labels.filtered(|label, _| !naming.external.has(label));
+    let plain_name = settled.namer().name(entry, &plain).unwrap_or_else(|| name.clone());
     let is_constant = |value: &str| {
         naming.external.iter().any(|it| it.1 == value)
             || naming.rules().any(|it| it.source_labels.is_empty() && it.replacement == value)
@@ -367,7 +371,7 @@ fn explain(
     is_same(&name).then(|| Fit {
         replica_labels,
         added: stored.labels.filtered(|label, _| !name.has(label) && !is_free(label)),
-        identity: name.filtered(|label, value| !witness.labels.has(label) && is_constant(value)),
+        identity: plain_name.filtered(|label, value| !plain.has(label) && is_constant(value)),
         free_labels: job
             .storage
             .free_labels
@@ -376,16 +380,21 @@ fn explain(
             .cloned()
             .collect(),
         has_samples,
+        hides_external: plain != witness.labels,
         refuted: Vec::new(),
     })
 }
 
 /// Chooses the fit that assumes least. `sent` are the entries that send a witness.
 fn best_of(mut fits: Vec<(usize, Fit)>, sent: &BTreeSet<usize>) -> Result<Option<Fit>, String> {
-    let rank = |it: &Fit| (!it.has_samples, it.replica_labels.len() + it.added.iter().count());
+    let assumed = |it: &Fit| it.replica_labels.len() + it.added.iter().count();
+    let rank = |it: &Fit| (!it.has_samples, it.hides_external, assumed(it));
     let Some(best) = fits.iter().map(|it| &it.1).min_by_key(|it| rank(it)).cloned() else {
         return Ok(None);
     };
+    // An entry may send only witnesses that hide an external label.
+    let is_as_good = |it: &Fit| it.has_samples == best.has_samples && assumed(it) <= assumed(&best);
+    let confirmed = BTreeSet::from_iter(fits.iter().filter(|it| is_as_good(&it.1)).map(|it| it.0));
     fits.retain(|it| rank(&it.1) == rank(&best));
     match fits.iter().find(|it| it.1.added != best.added) {
         Some((_, other)) if best.has_samples => Err(format!(
@@ -395,11 +404,10 @@ fn best_of(mut fits: Vec<(usize, Fit)>, sent: &BTreeSet<usize>) -> Result<Option
         )),
         Some(_) => Ok(None),
         None => {
-            let is_refuted = |entry: &usize| fits.iter().all(|it| it.0 != *entry);
             let is_common = |label: &str, value: &str| {
                 fits.iter().all(|it| it.1.identity.value(label) == value)
             };
-            let refuted = sent.iter().copied().filter(is_refuted).collect();
+            let refuted = sent.difference(&confirmed).copied().collect();
             Ok(Some(Fit { refuted, identity: best.identity.filtered(is_common), ..best }))
         }
     }

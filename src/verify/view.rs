@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::converted::{Part, SUFFIXES, histogram_of};
+use super::identity::IdentityValues;
 use super::job::Job;
 use super::rounds::{Interval, Pick, owner};
 use super::selector::{Matcher, Selector};
@@ -108,13 +109,8 @@ impl View {
         selector
     }
 
-    /// Returns matchers that keep other senders' series out of an answer. A series' own label wins
-    /// over the external one, so the sender's value alone would not do.
-    pub fn sender_matchers(&self, sender: &Sender) -> Vec<Matcher> {
-        let matcher = |(label, value): &(String, String)| {
-            Matcher::one_of(label, self.series.keys().map(|it| it.value(label)).chain([&**value]))
-        };
-        sender.identity.iter().filter(|it| !sender.added.has(&it.0)).filter_map(matcher).collect()
+    pub fn identity_values(&self, sender: &Sender) -> IdentityValues {
+        IdentityValues::of(sender, self.series.keys())
     }
 
     /// Returns the values that a label has in the computed names.

@@ -107,8 +107,17 @@ fn traced(job: &Job, servers: &mut Simulated) -> Report {
 }
 
 fn repair(seed: u64) -> Result<Closed, String> {
+    repair_changed(seed, |_| {})
+}
+
+fn repair_with_own_cluster_labels(seed: u64) -> Result<Closed, String> {
+    repair_changed(seed, |world| world.add_own_cluster_labels(["job0", "job1"][seed as usize % 2]))
+}
+
+fn repair_changed(seed: u64, change: impl Fn(&mut World)) -> Result<Closed, String> {
     let dice = &mut Dice::new(seed);
     let mut world = World::new(dice);
+    change(&mut world);
     world.add_holes(dice);
     let (job, mut servers) = (job_of(&world, dice), Simulated::of(&world));
     servers.added = Labels::from_iter(dice.chance(30).then_some(("tenant_id", "default-tenant")));
@@ -181,6 +190,16 @@ fn repair_writes_only_what_a_sender_would_have_sent_and_closes_most_holes() {
 }
 
 #[test]
+fn repair_closes_as_much_where_targets_have_their_own_cluster_label() {
+    let all = SEEDS.assert_all_hold(seeds(200, 10), repair_with_own_cluster_labels);
+    let known = || all.iter().filter(|it| it.is_known);
+    let (holes, left): (usize, usize) =
+        (known().map(|it| it.holes).sum(), known().map(|it| it.left).sum());
+    println!("the worlds with known rules lack {holes} rounds, and {left} after a repair");
+    assert!(all.len() < 40 || 10 * left < holes, "{left} of {holes} rounds stay empty");
+}
+
+#[test]
 fn seeds_that_have_failed_hold() {
     assert_pinned(&[902, 1166, 1456, 1711, 1914, 1961, 2331], |it| repair(*it));
     // A replica fails between a scrape's samples and its `up`.
@@ -191,6 +210,9 @@ fn seeds_that_have_failed_hold() {
     assert_pinned(&[179_902_439_400_536], |it| repair(*it));
     // A target begins in a hole of its own, and only the scrapes after it show a former rule.
     assert_pinned(&[179_905_336_701_502], |it| repair(*it));
+    // The external `cluster` has changed, and only targets with their own are stored as computed.
+    let seeds = [237, 666, 738, 1698].map(|it| 179_908_049_500_000 + it);
+    assert_pinned(&seeds, |it| repair_with_own_cluster_labels(*it));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use highlander::relabel::rule::{Action, Rule};
 use highlander::verify::job::{Entry, Job, Mode, Replica, ReplicaConfig};
 use highlander::verify::report::Report;
 use highlander::verify::run::run;
@@ -62,6 +63,26 @@ impl Scene {
         let selector = Selector::parse(selector).expect("it is good");
         for (_, stored) in self.servers.storage.iter_mut().filter(|it| selector.matches(it.0)) {
             stored.retain(|it| !seconds.contains(&((it.time - START) / 1000)));
+        }
+    }
+
+    /// Gives the pair the external label `cluster=eu`, and stores a second pair's intact series with
+    /// `cluster=us`. Those are scraped at the same times. Call this after the last `add`.
+    fn share_storage(&mut self, of_other_pair: &[&str]) {
+        for config in self.job.replicas.iter_mut().flat_map(|it| &mut it.config) {
+            config.external_labels.set("cluster", "eu");
+        }
+        let in_cluster = |mut name: Labels, cluster: &str| {
+            name.supplement(&labels(&format!("cluster={cluster}")));
+            name
+        };
+        let stored = std::mem::take(&mut self.servers.storage).into_iter();
+        self.servers.storage = stored.map(|it| (in_cluster(it.0, "eu"), it.1)).collect();
+        let samples =
+            ALWAYS.skip(2).step_by(15).map(|it| Sample { time: START + it * 1000, value: 1.0 });
+        for series in of_other_pair {
+            let name = in_cluster(labels(&format!("__name__={series}")), "us");
+            self.servers.storage.insert(name, samples.clone().collect());
         }
     }
 
@@ -305,4 +326,62 @@ fn verify_is_no_success_if_the_rules_drop_all_that_it_compares() {
     scene.job.endpoint_rules.push(Effect::DropMetric.rule());
     (scene.job.mode, scene.job.selection) = (Mode::Verify, Selector::of_metric("threads_count"));
     assert!(scene.run().error(&scene.job).is_some_and(|it| it.starts_with("nothing was compared")));
+}
+
+#[test]
+fn a_targets_own_cluster_label_does_not_make_another_pairs_series_ours() {
+    for has_plain_target in [true, false] {
+        let mut scene = Scene::new(0..0);
+        if !has_plain_target {
+            scene.servers = Simulated::with_replicas(2);
+            scene.add("up job=job0 instance=x cluster=eu", |_, _| Some(1.0));
+        }
+        scene.add("up job=job0 instance=db cluster=pg", |_, _| Some(1.0));
+        scene.share_storage(&["up job=job0 instance=x", "up job=job1 instance=far cluster=pg"]);
+        assert!(scene.run().is_ok(&scene.job), "{has_plain_target}");
+        assert_eq!(scene.written("up").len(), 40, "{has_plain_target}");
+        scene.job.mode = Mode::Verify;
+        assert_eq!(scene.run().tally.findings(), 0, "{has_plain_target}");
+    }
+}
+
+#[test]
+fn a_former_name_is_noticed_in_a_series_with_its_own_cluster_label() {
+    // The label is on the target, or only on the exporter's series.
+    for up in ["up job=job0 instance=db cluster=pg", "up job=job0 instance=db"] {
+        let (mut scene, series) = (Scene::new(0..0), "locks job=job0 instance=db cluster=pg");
+        scene.add(up, |_, _| Some(1.0));
+        scene.add(series, |_, _| Some(5.0));
+        let name = labels(&format!("__name__={series}"));
+        let own = &scene.servers.replicas[0][&name];
+        let renamed = own.iter().filter(|it| HOLE.contains(&((it.time - START) / 1000)));
+        scene.servers.storage.insert(name.with("team", "red"), renamed.copied().collect());
+        scene.share_storage(&[]);
+        let tally = scene.run().tally;
+        assert_eq!(
+            (scene.written("locks").len(), tally.left_out(Reason::OtherName)),
+            (0, 20),
+            "{up}"
+        );
+    }
+}
+
+#[test]
+fn a_targets_own_replica_label_does_not_hide_the_servers() {
+    let mut scene = Scene::new(0..0);
+    scene.add("up job=job0 instance=db replica=db9", |_, _| Some(1.0));
+    assert!(scene.run().is_ok(&scene.job));
+    assert_eq!(["up{replica=''}", "up{replica='db9'}"].map(|it| scene.written(it).len()), [20, 20]);
+}
+
+#[test]
+fn an_entry_that_sends_only_targets_with_their_own_cluster_label_leads_to_the_storage_too() {
+    let mut scene = Scene::new(0..0);
+    scene.add("up job=job0 instance=db cluster=pg path=/1", |_, _| Some(1.0));
+    scene.share_storage(&[]);
+    let rules = [Effect::DropPath.rule(), Rule { action: Action::Keep, ..Effect::DropPath.rule() }];
+    let entries = rules.map(|rule| Entry { rules: vec![rule], ..Entry::default() });
+    (0..2).for_each(|it| *scene.entries(it) = entries.to_vec());
+    scene.run();
+    assert_eq!(scene.written("up{cluster='pg'}").len(), 20);
 }

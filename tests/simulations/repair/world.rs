@@ -260,6 +260,14 @@ impl World {
         }
     }
 
+    /// Gives each series of a job a `cluster` label of its own, which wins over the external one.
+    pub fn add_own_cluster_labels(&mut self, job: &str) {
+        for series in self.series.iter_mut().filter(|it| it.labels.value("job") == job) {
+            let value = format!("db-{}", self.pairs[series.pair].external.value("cluster"));
+            series.labels.set("cluster", &value);
+        }
+    }
+
     /// Loses samples of all, of a pair, of a target or of a metric. A sender's shards fail up to 5
     /// s apart.
     pub fn add_holes(&mut self, dice: &mut Dice) {
@@ -303,7 +311,7 @@ impl World {
     ) -> Option<Labels> {
         let (pair, mut labels) = (&self.pairs[series.pair], series.labels.clone());
         labels.supplement(&pair.external);
-        if time < pair.renamed_at {
+        if time < pair.renamed_at && !series.labels.has("cluster") {
             labels.set("cluster", &format!("old-{}", pair.external.value("cluster")));
         }
         let mut rules = self.rules.iter().filter(|it| counts(it) && it.in_force.contains(&time));
