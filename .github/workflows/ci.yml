@@ -46,15 +46,15 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - tests/run
-          - tests/long seeds
-          - tests/install && tests/long real
-          - tests/install && tests/long backlog
-          - tests/install && tests/long upgrade
-          - tests/long fuzz 120
+          - .ci/full
+          - .ci/long seeds
+          - .ci/install && .ci/long real
+          - .ci/install && .ci/long backlog
+          - .ci/install && .ci/long upgrade
+          - .ci/long fuzz 120
           # The scenes with a kubelet need cgroup v1, which the runners do not have.
-          - tests/long kubernetes api-server
-          - cargo install --locked cargo-deny@^0.19 && tests/long dependencies
+          - .ci/long kubernetes api-server
+          - cargo install --locked cargo-deny@^0.19 && .ci/long dependencies
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:

@@ -1,6 +1,6 @@
 //! The crates that the program is built from: their licences, their sources, and those that `deny.toml` bans.
 //!
-//! `cargo deny` reads the same file, and knows the advisories too (`tests/long dependencies`). Compiling it takes
+//! `cargo deny` reads the same file, and knows the advisories too (`.ci/long dependencies`). Compiling it takes
 //! longer than all tests here, so the rules that need no database are checked by hand.
 
 use std::process::Command;

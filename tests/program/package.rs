@@ -3,7 +3,7 @@
 //! This happens on an overlay of the machine's own system, in a mount namespace, with the written
 //! files in memory, and with networks and processes apart. So a Highlander that is installed here
 //! stays as it is, no port is taken, and a failed test leaves nothing behind. The test needs root,
-//! as the tests of networks do; `tests/install` brings the other programs.
+//! as the tests of networks do; `.ci/install` brings the other programs.
 
 use std::env;
 use std::fs;

@@ -29,7 +29,7 @@ fn the_nodes_are_restarted_one_after_the_other_and_no_request_is_refused() {
     cluster.note(&format_args!("sent again {retried}"));
 }
 
-/// Restarts one node, and kills the promoted source. Under `tests/long upgrade` the nodes are of two releases then.
+/// Restarts one node, and kills the promoted source. Under `.ci/long upgrade` the nodes are of two releases then.
 fn lose_a_source_after_restarting(name: &'static str, node_of: fn(&Cluster) -> usize) {
     let mut cluster = Cluster::start(name, &Site::local(2), LOCAL, &SHORT_PATIENCE);
     let node = node_of(&cluster);

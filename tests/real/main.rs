@@ -3,7 +3,7 @@
 //!
 //! Every test ends by reading the storage back and judging it series by series; a status code or a
 //! counter of the proxy is no proof. `signals.rs` then holds status and alerts against that truth.
-//! `tests/install` brings the programs. A missing program fails the
+//! `.ci/install` brings the programs. A missing program fails the
 //! test, for a skipped test looks just like a passed one.
 //!
 //! `HIGHLANDER_REAL_SECONDS` sets how long a steady state is watched, 25 by default. The healthy pair

@@ -41,7 +41,7 @@ impl Program {
     pub fn start(dir: &Path, name: &str, binary: &Path, args: &[String]) -> Program {
         assert!(
             binary.is_file(),
-            "{} is missing: tests/install brings what these tests need",
+            "{} is missing: .ci/install brings what these tests need",
             binary.display()
         );
         let log = dir.join(format!("{name}.log"));

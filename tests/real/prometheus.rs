@@ -20,12 +20,12 @@ use crate::wait::await_that;
 pub enum Edition {
     /// The machine's own release: 2.x on Debian 12.
     Old,
-    /// 3.x, installed by `tests/peers`.
+    /// 3.x, installed by `.ci/peers`.
     New,
     /// The machine's own vmagent instead of a Prometheus. It keeps no samples that could be
     /// queried.
     Agent,
-    /// A vmagent that speaks zstd, installed by `tests/peers`.
+    /// A vmagent that speaks zstd, installed by `.ci/peers`.
     NewAgent,
 }
 
@@ -44,7 +44,7 @@ impl Edition {
     }
 }
 
-/// A program that `tests/peers` has installed.
+/// A program that `.ci/peers` has installed.
 pub fn peer(name: &str) -> PathBuf {
     let default = || Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("peers");
     std::env::var_os("HIGHLANDER_PEERS").map_or_else(default, PathBuf::from).join(name)

@@ -334,7 +334,7 @@ fn shell(dir: &Path, line: &str) -> String {
 
 /// Asserts success and returns the standard output.
 fn output(command: &mut Command) -> String {
-    let output = command.output().expect("tests/install brings it");
+    let output = command.output().expect(".ci/install brings it");
     let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     assert!(output.status.success(), "{command:?}: {}\n{out}{err}", output.status);
     out.into_owned()

@@ -22,9 +22,9 @@ use crate::wait::await_that;
 pub enum Kind {
     /// The machine's own release of VictoriaMetrics.
     OldVictoria,
-    /// A newer VictoriaMetrics, installed by `tests/peers`.
+    /// A newer VictoriaMetrics, installed by `.ci/peers`.
     NewVictoria,
-    /// Prometheus 3.x, installed by `tests/peers`: the only storage here that keeps remote write
+    /// Prometheus 3.x, installed by `.ci/peers`: the only storage here that keeps remote write
     /// 2.0.
     Prometheus,
 }

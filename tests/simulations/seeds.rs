@@ -28,7 +28,7 @@ impl Seeds {
         ["SEED", "SEEDS", "FROM", "STEP"].iter().all(|name| self.variable(name).is_none())
     }
 
-    /// Returns whether the environment asks for a range of further seeds, as `tests/long` does.
+    /// Returns whether the environment asks for a range of further seeds, as `.ci/long` does.
     pub fn is_unseen(&self) -> bool {
         self.variable("FROM").is_some()
     }

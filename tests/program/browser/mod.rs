@@ -1,7 +1,7 @@
 //! The status page in a real Chromium. It shows a failover, keeps names from outside as text, sends
 //! the requests that its buttons name, and copes with many groups and a small window.
 //!
-//! `tests/install` brings Chromium and its driver; if one is missing the test fails.
+//! `.ci/install` brings Chromium and its driver; if one is missing the test fails.
 //! `take_pictures` saves pictures of the page.
 
 mod driver;

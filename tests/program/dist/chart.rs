@@ -11,7 +11,7 @@ use crate::dist::kubernetes::{Pod, configuration_of, key, manifests, one_of};
 use crate::dist::yaml::documents;
 use crate::dist::{printed, read, root, scratch};
 
-/// Runs Helm, which `tests/helm` has brought.
+/// Runs Helm, which `.ci/helm` has brought.
 fn helm(args: &[&str], values: &[&str]) -> (bool, String) {
     let peers = std::env::var_os("HIGHLANDER_PEERS").map_or_else(
         || Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("peers"),
@@ -20,7 +20,7 @@ fn helm(args: &[&str], values: &[&str]) -> (bool, String) {
     let mut command = Command::new(peers.join("helm"));
     command.args(args).arg(root().join("dist/chart"));
     values.iter().for_each(|value| _ = command.args(["--set", value]));
-    let output = command.output().expect("tests/helm brings it");
+    let output = command.output().expect(".ci/helm brings it");
     match output.status.success() {
         true => (true, String::from_utf8_lossy(&output.stdout).into_owned()),
         false => (false, printed(&output)),

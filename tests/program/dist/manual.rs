@@ -23,7 +23,7 @@ fn manual() -> String {
     fs::write(&page, output.stdout).expect("it can be written");
     let output =
         Command::new("groff").args(["-man", "-ww", "-Tascii", "-P-cbou"]).arg(page).output();
-    let output = output.expect("tests/install brings groff");
+    let output = output.expect(".ci/install brings groff");
     assert!(output.status.success() && output.stderr.is_empty(), "{}", printed(&output));
     printed(&output)
 }

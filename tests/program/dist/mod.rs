@@ -2,7 +2,7 @@
 //! alert is explained, and alerts and dashboard use only metrics that exist. The unit, the
 //! configurations, the manual and the pages fit the program. `package.rs` beside it installs them.
 //!
-//! `tests/install` brings prometheus, which has promtool, systemd and groff; if one is missing the
+//! `.ci/install` brings prometheus, which has promtool, systemd and groff; if one is missing the
 //! test fails.
 
 mod chart;
@@ -59,7 +59,7 @@ fn end_seconds() -> u64 {
 fn promtool(args: &[&str]) {
     let mut command = Command::new("promtool");
     let output = command.args(args).current_dir(Path::new(&root()).join("dist")).output();
-    let output = output.expect("tests/install brings prometheus, which has promtool");
+    let output = output.expect(".ci/install brings prometheus, which has promtool");
     assert!(output.status.success(), "{args:?}: {}", printed(&output));
 }
 

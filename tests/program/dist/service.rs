@@ -20,7 +20,7 @@ fn the_unit_leaves_the_program_no_more_rights_than_it_needs() {
     // The threshold is in tenths: 2.0 of 10 at most.
     let args = ["security", "--offline=true", "--threshold=20", "--no-pager"];
     let output = Command::new("systemd-analyze").args(args).arg(unit).output();
-    let output = output.expect("tests/install brings systemd");
+    let output = output.expect(".ci/install brings systemd");
     let text = printed(&output);
     assert!(output.status.success() && text.contains("Overall exposure level"), "{text}");
 }

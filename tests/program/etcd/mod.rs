@@ -1,6 +1,6 @@
 //! Leases from real etcds: one node holds a key, and never two at once.
 //!
-//! All nodes of a test share one clock, so that their promises can be compared. `tests/install`
+//! All nodes of a test share one clock, so that their promises can be compared. `.ci/install`
 //! installs etcd and openssl; if one is missing the test fails.
 
 mod cluster;

@@ -220,7 +220,7 @@ impl Certificates {
             .arg(self.certificate(name))
             .args(args)
             .output()
-            .expect("openssl: tests/install brings it");
+            .expect("openssl: .ci/install brings it");
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         assert!(fs::metadata(self.key(name)).is_ok());
     }

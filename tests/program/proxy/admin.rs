@@ -53,7 +53,7 @@ pub fn push_of(group: &str, tenant: &str, source: &str) -> Vec<u8> {
 pub fn promtool(metrics: &str) -> (bool, String) {
     let mut command = Command::new("promtool");
     command.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("tests/install brings prometheus, which has promtool");
+    let mut child = command.spawn().expect(".ci/install brings prometheus, which has promtool");
     let mut stdin = child.stdin.take().expect("it is piped");
     stdin.write_all(metrics.as_bytes()).expect("it reads");
     drop(stdin);

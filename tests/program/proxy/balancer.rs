@@ -1,7 +1,7 @@
 //! An haproxy before the proxy, as an operator has one. It names its clients in each supported way,
 //! and two clients behind it are two sources.
 //!
-//! `tests/install` brings haproxy; without it the test fails.
+//! `.ci/install` brings haproxy; without it the test fails.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -34,7 +34,7 @@ impl Balancer {
         fs::write(&file, config).expect("a new file");
         let mut command = Command::new("/usr/sbin/haproxy");
         command.args(["-db", "-f"]).arg(file).stdout(Stdio::null()).stderr(Stdio::null());
-        let child = command.spawn().expect("tests/install brings haproxy");
+        let child = command.spawn().expect(".ci/install brings haproxy");
         until("it listens", || TcpStream::connect(address).is_ok());
         (Balancer(child), address)
     }

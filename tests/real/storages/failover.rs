@@ -94,7 +94,7 @@ fn compare(dir: &Path, [merged, twin]: [Tenant; 2], peer: &str) {
 }
 
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_has_each_round_once_after_four_kills_beside_its_ha_tracker() {
     let dir = fresh_dir("cortex-failover");
     let cortex = Cortex::start(&dir, &[]);
@@ -102,7 +102,7 @@ fn cortex_has_each_round_once_after_four_kills_beside_its_ha_tracker() {
 }
 
 #[test]
-#[ignore = "needs Thanos: tests/long storages"]
+#[ignore = "needs Thanos: .ci/long storages"]
 fn thanos_has_each_round_once_after_four_kills_beside_its_deduplication() {
     let dir = fresh_dir("thanos-failover");
     let thanos = Thanos::start(&dir, Ring::SINGLE, &json!({}), &[]);

@@ -48,7 +48,7 @@ fn await_loss(live: &Live, words: &str) {
 }
 
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_rate_limit_of_some_seconds_costs_the_twin_samples_and_the_pair_none() {
     let dir = fresh_dir("cortex-rate");
     let mut cortex = Cortex::start(&dir, &[]);
@@ -72,7 +72,7 @@ fn cortex_rate_limit_of_some_seconds_costs_the_twin_samples_and_the_pair_none() 
 
 /// Cortex answers 400 to each request with a series too many, and keeps the others.
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_series_limit_costs_only_the_new_series_also_at_a_failover() {
     let dir = fresh_dir("cortex-series");
     let mut cortex = Cortex::start(&dir, &[]);
@@ -89,7 +89,7 @@ fn cortex_series_limit_costs_only_the_new_series_also_at_a_failover() {
 
 /// A Receive answers 429 to every request of a tenant above its limit, and keeps nothing.
 #[test]
-#[ignore = "needs Thanos: tests/long storages"]
+#[ignore = "needs Thanos: .ci/long storages"]
 fn thanos_series_limit_costs_no_more_than_the_twin_and_is_listed() {
     let dir = fresh_dir("thanos-series");
     // A Receive learns its own number of series from a Prometheus that scrapes it.
@@ -142,7 +142,7 @@ fn assert_queue_halves(dir: &Path, tenants: &[Tenant; 2]) {
 
 /// Cortex answers such a request with 400, and not with 413.
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_gets_a_queued_request_that_is_too_large_in_halves() {
     let dir = fresh_dir("cortex-size");
     let cortex = Cortex::start(&dir, &["-distributor.max-recv-msg-size=8192"]);
@@ -150,7 +150,7 @@ fn cortex_gets_a_queued_request_that_is_too_large_in_halves() {
 }
 
 #[test]
-#[ignore = "needs Thanos: tests/long storages"]
+#[ignore = "needs Thanos: .ci/long storages"]
 fn thanos_gets_a_queued_request_that_is_too_large_in_halves() {
     let dir = fresh_dir("thanos-size");
     let limits = json!({ "default": { "request": { "samples_limit": 50 } } });
@@ -170,7 +170,7 @@ fn assert_window_doubles_nothing(dir: &Path, tenant: &Tenant) {
 }
 
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_with_an_out_of_order_window_has_no_round_twice() {
     let dir = fresh_dir("cortex-window");
     let cortex = Cortex::start(&dir, &["-ingester.out-of-order-time-window=1h"]);
@@ -178,7 +178,7 @@ fn cortex_with_an_out_of_order_window_has_no_round_twice() {
 }
 
 #[test]
-#[ignore = "needs Thanos: tests/long storages"]
+#[ignore = "needs Thanos: .ci/long storages"]
 fn thanos_with_an_out_of_order_window_has_no_round_twice() {
     let dir = fresh_dir("thanos-window");
     let thanos =

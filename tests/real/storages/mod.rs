@@ -1,8 +1,8 @@
-//! The proxy, `verify` and `repair` before a real Cortex and a real Thanos: `tests/long storages`.
+//! The proxy, `verify` and `repair` before a real Cortex and a real Thanos: `.ci/long storages`.
 //!
-//! Debian packages neither program, so `tests/install` can't bring them. The variables `CORTEX` and
+//! Debian packages neither program, so `.ci/install` can't bring them. The variables `CORTEX` and
 //! `THANOS` name them, and the tests are ignored unless asked for. A test's name begins with the
-//! program that it needs, and `tests/long` selects by that.
+//! program that it needs, and `.ci/long` selects by that.
 //!
 //! | file | job |
 //! |---|---|
@@ -31,7 +31,7 @@ use std::path::PathBuf;
 /// Returns the program that this environment variable names.
 fn program_of(variable: &str) -> PathBuf {
     let path = std::env::var_os(variable).map(PathBuf::from).filter(|it| it.is_file());
-    let path = path.unwrap_or_else(|| panic!("{variable} names no program: see tests/long"));
+    let path = path.unwrap_or_else(|| panic!("{variable} names no program: see .ci/long"));
     // The program is started in the test's directory.
     std::path::absolute(path).expect("the working directory exists")
 }

@@ -48,14 +48,14 @@ fn assert_ends_series(dir: &Path, tenant: &Tenant) {
 }
 
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_gets_a_hole_filled_and_the_series_that_ended_in_it_marked_stale() {
     let dir = fresh_dir("cortex-repair");
     assert_ends_series(&dir, &Cortex::start(&dir, &[CORTEX_WINDOW]).tenant("team"));
 }
 
 #[test]
-#[ignore = "needs Thanos: tests/long storages"]
+#[ignore = "needs Thanos: .ci/long storages"]
 fn thanos_gets_a_hole_filled_and_the_series_that_ended_in_it_marked_stale() {
     let dir = fresh_dir("thanos-repair");
     let thanos = Thanos::start(&dir, Ring::SINGLE, &json!({}), &[THANOS_WINDOW]);
@@ -88,7 +88,7 @@ fn torn_histograms(history: &History, target: usize) -> usize {
 }
 
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_gets_no_torn_histogram_at_the_edge_of_its_window_and_the_younger_hole_filled() {
     let dir = fresh_dir("cortex-repair-edge");
     let cortex = Cortex::start(&dir, &["-ingester.out-of-order-time-window=30m"]);
@@ -96,7 +96,7 @@ fn cortex_gets_no_torn_histogram_at_the_edge_of_its_window_and_the_younger_hole_
 }
 
 #[test]
-#[ignore = "needs Thanos: tests/long storages"]
+#[ignore = "needs Thanos: .ci/long storages"]
 fn thanos_gets_no_torn_histogram_at_the_edge_of_its_window_and_the_younger_hole_filled() {
     let dir = fresh_dir("thanos-repair-edge");
     let thanos =
@@ -105,7 +105,7 @@ fn thanos_gets_no_torn_histogram_at_the_edge_of_its_window_and_the_younger_hole_
 }
 
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_gets_a_repair_that_is_too_large_in_halves() {
     let dir = fresh_dir("cortex-repair-size");
     let cortex = Cortex::start(&dir, &[CORTEX_WINDOW, "-distributor.max-recv-msg-size=8192"]);
@@ -113,7 +113,7 @@ fn cortex_gets_a_repair_that_is_too_large_in_halves() {
 }
 
 #[test]
-#[ignore = "needs Thanos: tests/long storages"]
+#[ignore = "needs Thanos: .ci/long storages"]
 fn thanos_gets_a_repair_that_is_too_large_in_halves() {
     let dir = fresh_dir("thanos-repair-size");
     let limits = json!({ "default": { "request": { "samples_limit": 100 } } });
@@ -123,7 +123,7 @@ fn thanos_gets_a_repair_that_is_too_large_in_halves() {
 
 /// Cortex answers 500 if a result exceeds its message size, here a small one.
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_is_asked_in_halves_if_a_result_is_too_large() {
     let dir = fresh_dir("cortex-repair-result");
     let cortex =
@@ -141,7 +141,7 @@ fn cortex_is_asked_in_halves_if_a_result_is_too_large() {
 
 /// A tenant's rate limit is shared, so each 429 to `repair` could as well hit a live Prometheus.
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_at_mimirs_default_rate_limit_refuses_nothing_of_a_repair() {
     let dir = fresh_dir("cortex-repair-rate");
     let mut cortex = Cortex::start(&dir, &[CORTEX_WINDOW]);
@@ -155,7 +155,7 @@ fn cortex_at_mimirs_default_rate_limit_refuses_nothing_of_a_repair() {
 }
 
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_at_its_series_limit_gets_the_holes_of_its_series_filled() {
     let dir = fresh_dir("cortex-repair-series");
     let mut cortex = Cortex::start(&dir, &[CORTEX_WINDOW]);

@@ -31,7 +31,7 @@ fn assert_nothing_lost(live: &Live, tenant: &Tenant, changes_max: usize) {
 }
 
 #[test]
-#[ignore = "needs Cortex: tests/long storages"]
+#[ignore = "needs Cortex: .ci/long storages"]
 fn cortex_is_restarted_and_then_killed_with_the_promoted_replica_and_nothing_is_lost() {
     let dir = fresh_dir("cortex-restart");
     // For these seconds Cortex answers, although its ingester is not in the ring.
@@ -53,7 +53,7 @@ fn cortex_is_restarted_and_then_killed_with_the_promoted_replica_and_nothing_is_
 
 /// The other Receives keep their part of a request that gets 503, and answer its retry with 409.
 #[test]
-#[ignore = "needs Thanos: tests/long storages"]
+#[ignore = "needs Thanos: .ci/long storages"]
 fn thanos_without_replication_restarts_a_receive_and_no_loss_is_listed() {
     let dir = fresh_dir("thanos-restart");
     let mut thanos = Thanos::start(&dir, Ring { receives: 3, copies: 1 }, &json!({}), &[]);
@@ -68,7 +68,7 @@ fn thanos_without_replication_restarts_a_receive_and_no_loss_is_listed() {
 
 /// Query's deduplication skips samples where it changes to another Receive's copy.
 #[test]
-#[ignore = "needs Thanos: tests/long storages"]
+#[ignore = "needs Thanos: .ci/long storages"]
 fn thanos_with_replication_restarts_its_receives_in_turn_and_verify_finds_nothing() {
     let dir = fresh_dir("thanos-rollout");
     let mut thanos = Thanos::start(&dir, Ring { receives: 3, copies: 3 }, &json!({}), &[]);
@@ -87,7 +87,7 @@ fn thanos_with_replication_restarts_its_receives_in_turn_and_verify_finds_nothin
 /// The last Receive keeps the promoted replica's samples in spite of its 503. While another Receive is
 /// down, a standby's sample that is older than those gets 500, and no retry can change that.
 #[test]
-#[ignore = "needs Thanos: tests/long storages"]
+#[ignore = "needs Thanos: .ci/long storages"]
 fn thanos_gets_new_samples_again_after_a_failover_without_a_quorum() {
     let dir = fresh_dir("thanos-quorum");
     let mut thanos = Thanos::start(&dir, Ring { receives: 3, copies: 3 }, &json!({}), &[]);
