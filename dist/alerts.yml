@@ -1,6 +1,6 @@
 # Alert rules for Prometheus. Scrape all nodes of a cluster in one job whose name begins with `highlander`, and each
 # further cluster in a job or namespace of its own.
-# A critical alert means that data is being lost or doubled, or soon will be.
+# A critical alert means that data is not being stored, or is being stored twice.
 #
 # RUNBOOK.md explains each alert under its name. Publish it where your team reads, and put its address into the
 # `runbook_url`s; the chart does so with `prometheusRule.runbookUrl`.
@@ -8,10 +8,22 @@ groups:
   - name: highlander
     rules:
       - alert: HighlanderDown
-        # Pods that are gone are no targets any more.
+        # A job loses its targets if the pods are gone, but also if they have moved to another shard of Prometheus.
+        # So it counts only with evidence that the pods are gone:
+        #   - at the last scrape, each node was down or shutting down,
+        #   - a static target for the nodes' DNS name is down (job `probe/JOB`, which the chart's Probe makes), or
+        #   - kube-state-metrics shows that the StatefulSet has no ready pod, or is deleted.
+        # Without the last two, pods that end between two scrapes look like a move, and raise no alert.
         expr: >-
           up{job=~"highlander.*"} == 0
-          or max by (namespace, job) (max_over_time(up{job=~"highlander.*"}[6h])) unless on (namespace, job) up
+          or (max by (namespace, job) (max_over_time(up{job=~"highlander.*"}[6h])) unless on (namespace, job) up)
+            and on (namespace, job) (
+              last_over_time((count by (namespace, job) (highlander_faults{kind="ending"} == 0) or 0 * max by (namespace, job) (up{job=~"highlander.*"}))[6h:15s]) == 0
+              or label_replace(up{job=~"probe/.+"} == 0, "job", "$1", "job", "probe/(.+)")
+              or max_over_time(up{job=~"highlander.*"}[6h])
+                and on (namespace) max_over_time(kube_statefulset_status_replicas_ready{statefulset=~".*highlander.*"}[6h])
+                and on () kube_statefulset_status_replicas_ready
+                unless on (namespace) kube_statefulset_status_replicas_ready{statefulset=~".*highlander.*"} > 0)
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -45,6 +57,7 @@ groups:
         # A seat may vanish because others have taken its targets, so in a group with shards it counts only with the fault.
         # The sources keep their data while no node runs or leads: that is HighlanderDeliveryStopped.
         # A Prometheus shard may scrape only some nodes. Then it goes by their faults alone, here and below.
+        # A group was retired if its fault has ended on a node that has not restarted, and so has not just forgotten it.
         expr: >-
           (max by (namespace, job, tenant, group) (max_over_time(highlander_promoted_info{group!~".*#[0-9]+"}[1h]))
               unless on (namespace, job) max by (namespace, job) (highlander_cluster_members) > count by (namespace, job) (highlander_cluster_members)
@@ -53,6 +66,9 @@ groups:
               and on (namespace, job) highlander_faults{kind="nothing_promoted"} > 0))
           unless on (namespace, job, tenant, group) highlander_promoted_info
           unless on (namespace, job, tenant, group) max by (namespace, job, tenant, group) (highlander_leader) == 0
+          unless on (namespace, job) (max_over_time(highlander_faults{kind="nothing_promoted"}[1h]) > 0
+            and on (namespace, job, instance) time() - process_start_time_seconds > 3600
+            unless on (namespace, job) highlander_faults{kind="nothing_promoted"} > 0)
           and on (namespace, job) up == 1
         for: 1m
         labels: {severity: critical}
@@ -62,15 +78,28 @@ groups:
 
       - alert: HighlanderDeliveryStopped
         # Nothing is lost yet: a Prometheus keeps its data for two hours.
+        # A job without targets counts as in HighlanderDown. Nodes that run but can't be scraped look like dead ones.
+        # A node that leads no group sends nothing to the storage, and a standby's 503s hold up no data.
+        # Nodes before 1.3.0 do not say whom they refuse, so all their refusals count.
         expr: >-
           max by (namespace, job) (up{job=~"highlander.*"}) == 0
-          or max by (namespace, job) (max_over_time(up{job=~"highlander.*"}[6h])) unless on (namespace, job) up
+          or (max by (namespace, job) (max_over_time(up{job=~"highlander.*"}[6h])) unless on (namespace, job) up)
+            and on (namespace, job) (
+              last_over_time((count by (namespace, job) (highlander_faults{kind="ending"} == 0) or 0 * max by (namespace, job) (up{job=~"highlander.*"}))[6h:15s]) == 0
+              or label_replace(up{job=~"probe/.+"} == 0, "job", "$1", "job", "probe/(.+)")
+              or max_over_time(up{job=~"highlander.*"}[6h])
+                and on (namespace) max_over_time(kube_statefulset_status_replicas_ready{statefulset=~".*highlander.*"}[6h])
+                and on () kube_statefulset_status_replicas_ready
+                unless on (namespace) kube_statefulset_status_replicas_ready{statefulset=~".*highlander.*"} > 0)
           or max by (namespace, job, tenant, group) (highlander_leader) == 0
             unless on (namespace, job) (max by (namespace, job) (highlander_cluster_members) > count by (namespace, job) (highlander_cluster_members)
               unless on (namespace, job) highlander_faults{kind="no_leader"} > 0)
           or max by (namespace, job, instance) (highlander_verdict == 2
             unless on (namespace, job, instance) highlander_faults{kind=~"samples_lost|nothing_promoted"} > 0)
-          or max by (namespace, job, instance) (highlander_faults{kind=~"core_stuck|refusals|no_address"}) > 0
+          or max by (namespace, job, instance) (highlander_faults{kind=~"core_stuck|no_address"}) > 0
+            unless max by (namespace, job, instance) (highlander_leader) == 0
+          or max by (namespace, job, instance) (highlander_faults{kind="refusals"} > 0
+            unless highlander_faults <= highlander_standby_faults)
         for: 15m
         labels: {severity: critical}
         annotations:
@@ -78,7 +107,11 @@ groups:
           runbook_url: RUNBOOK.md#highlanderdeliverystopped
 
       - alert: HighlanderTwoLeaders
-        expr: sum by (namespace, job, tenant, group) (highlander_leader) > 1
+        # A leader that was replaced while Prometheus restarted gets no stale marker, and seems to lead for five more
+        # minutes. So both leaders need a recent scrape or, if scrapes are rare, must have led five minutes ago too.
+        expr: >-
+          sum by (namespace, job, tenant, group) (highlander_leader and time() - timestamp(highlander_leader) < 60) > 1
+          or sum by (namespace, job, tenant, group) (highlander_leader and highlander_leader offset 5m == 1) > 1
         for: 1m
         labels: {severity: critical}
         annotations:

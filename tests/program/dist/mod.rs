@@ -20,6 +20,7 @@ use std::process::{Command, Output};
 
 use highlander::base::limits::{LEAVE_MAX, LEDGER_TRANSFER_TIMEOUT};
 use highlander::incidents::kind::Kind;
+use serde_json::{Value, json};
 
 /// The default of `--shutdown-timeout`.
 const SHUTDOWN_SECONDS: u64 = 30;
@@ -85,11 +86,45 @@ fn alerts(rules: &str) -> Vec<&str> {
 fn each_alert_fires_when_it_should_and_none_when_all_is_well() {
     promtool(&["check", "rules", "alerts.yml"]);
     promtool(&["test", "rules", "alerts_test.yml"]);
-    let (rules, tests) = (read("dist/alerts.yml"), read("dist/alerts_test.yml"));
-    for alert in alerts(&rules) {
-        let is_tried = |what: &str| tests.contains(what);
-        assert!(is_tried(&format!("alertname: {alert}, exp_alerts: []")), "{alert} at rest");
-        assert!(is_tried(&format!("{{alertname=\"{alert}\"}}', value: 1")), "{alert} at work");
+}
+
+/// Returns whether a test of promtool gives the rule a metric that it reads, and expects no alert.
+fn expects_silence(test: &Value, rule: &Value) -> bool {
+    let metrics_read = words(rule["expr"].as_str().expect("a text"), "");
+    let is_read = |input: &Value| {
+        let name = input["series"].as_str().and_then(|it| it.split('{').next());
+        name.is_some_and(|it| metrics_read.contains(it))
+    };
+    let is_silent = |it: &Value| it["alertname"] == rule["alert"] && it["exp_alerts"] == json!([]);
+    items(&test["input_series"]).any(is_read) && items(&test["alert_rule_test"]).any(is_silent)
+}
+
+/// Returns whether a test of promtool expects the alert among those that fire.
+fn expects_firing(test: &Value, alert: &str) -> bool {
+    let has = |text: &Value, part: &str| text.as_str().is_some_and(|it| it.contains(part));
+    let label = format!("alertname=\"{alert}\"");
+    items(&test["promql_expr_test"])
+        .filter(|query| has(&query["expr"], "alertstate=\"firing\""))
+        .any(|query| items(&query["exp_samples"]).any(|it| has(&it["labels"], &label)))
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+#[test]
+fn each_alert_has_a_test_in_which_it_fires_and_a_near_miss_in_which_it_is_silent() {
+    let [rules, tests] = ["dist/alerts.yml", "dist/alerts_test.yml"]
+        .map(|path| yaml::documents(&read(path)).remove(0));
+    let rules = Vec::from_iter(items(&rules["groups"]).flat_map(|it| items(&it["rules"])));
+    let tests = Vec::from_iter(items(&tests["tests"]));
+    let (all_is_well, others) = tests.split_first().expect("there are tests");
+    assert!(!rules.is_empty());
+    for rule in rules {
+        let alert = rule["alert"].as_str().expect("a name");
+        assert!(expects_silence(all_is_well, rule), "{alert} is not tested while all is well");
+        assert!(others.iter().any(|it| expects_silence(it, rule)), "{alert} has no near miss");
+        assert!(others.iter().any(|it| expects_firing(it, alert)), "{alert} fires in no test");
     }
 }
 
