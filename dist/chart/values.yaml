@@ -88,6 +88,7 @@ networkPolicy:
   monitoringNamespace: monitoring
 
 # These two need the prometheus-operator. Its Prometheus may ask for labels on them.
+# The ServiceMonitor comes with a Probe, by which the alerts know that all pods are gone.
 serviceMonitor:
   enabled: false
   interval: 15s

@@ -9,5 +9,10 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yml" | replace "runbook_url: RUNBOOK.md" (print "runbook_url: " (.Values.prometheusRule.runbookUrl | default "RUNBOOK.md")) | nindent 2 }}
+  {{- $rules := .Files.Get "files/alerts.yml" }}
+  {{- $job := print (include "highlander.name" .) "-nodes" }}
+  {{- if not (hasPrefix "highlander" $job) }}
+  {{- $rules = replace `job=~"highlander.*"` (printf `job=~"highlander.*|%s"` $job) $rules }}
+  {{- end }}
+  {{- $rules | replace "runbook_url: RUNBOOK.md" (print "runbook_url: " (.Values.prometheusRule.runbookUrl | default "RUNBOOK.md")) | nindent 2 }}
 {{- end }}

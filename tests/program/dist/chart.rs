@@ -301,6 +301,29 @@ fn the_operators_prometheus_finds_the_pods_and_the_alerts() {
     assert_eq!(*rules, documents(&read("dist/alerts.yml"))[0]);
 }
 
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn a_static_target_is_on_the_shard_of_the_pods_where_the_cluster_knows_probes() {
+    let values = ["serviceMonitor.enabled=true,serviceMonitor.labels.release=stack"];
+    assert!(rendered(&values).iter().all(|it| it["kind"] != "Probe"));
+    let args = ["template", "highlander", "--api-versions", "monitoring.coreos.com/v1/Probe"];
+    let all = documents(&helm(&args, &values).1);
+    let [probe, monitor] = ["Probe", "ServiceMonitor"].map(|kind| one_of(&all, kind, "highlander"));
+    assert_eq!(probe["metadata"]["labels"], monitor["metadata"]["labels"]);
+    assert_eq!(probe["spec"]["jobName"], "probe/highlander-nodes");
+    let hash = &monitor["spec"]["endpoints"][0]["relabelings"][1];
+    assert_eq!(hash["targetLabel"], "__tmp_hash");
+    assert_eq!(probe["spec"]["targets"]["staticConfig"]["relabelingConfigs"][1], *hash);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn the_alerts_select_the_job_of_a_release_with_another_name() {
+    let (is_good, text) = helm(&["template", "prod"], &["prometheusRule.enabled=true"]);
+    assert!(is_good && text.contains(r#"up{job=~"highlander.*|prod-highlander-nodes"}"#), "{text}");
+    assert!(!text.contains(r#"job=~"highlander.*""#), "{text}");
+}
+
 /// Renders the chart with the values of the manual's page.
 fn rendered_from_the_page(folder: &str, values: &[&str]) -> Vec<Value> {
     let (page, file) = (read("docs/kubernetes.md"), scratch(folder).join("values.yaml"));
