@@ -21,7 +21,7 @@ commonLabels: {}
 trial: false
 
 # Where the data goes: a list, as under `remote_write` in docs/configuration.md or as under `remoteWrite` of the
-# prometheus-operator. Secrets that it refers to have to be in this namespace.
+# prometheus-operator. Secrets that it refers to have to be in this namespace. Templates are not expanded.
 remoteWrite:
   - url: http://storage:8428/api/v1/write
 
@@ -138,3 +138,6 @@ sidecars: []
 # Files for the configuration, such as passwords of endpoints.
 extraVolumes: []
 extraVolumeMounts: []
+# Files or folders that your own image or a webhook puts into the pods. `remoteWrite` may name a file only if it is
+# mounted, lies under one of these, or lies under /var/run/secrets or /vault/secrets, where the usual webhooks write.
+providedPaths: []

@@ -49,9 +49,10 @@
 {{- if and (not $values.config.cluster_connect) (gt (int $values.replicas) 0) (ge (int $config.cluster_size) (mul 2 (int $values.replicas))) -}}
 {{- fail "replicas are no majority of config.cluster_size" -}}
 {{- end -}}
-{{- $disks := ternary list (list "/var/lib/highlander") (empty $values.persistence.size) -}}
+{{- /* Each mount, and whether it may hold a queue. The chart's emptyDir may not: it ends with the pod. */ -}}
+{{- $mounts := ternary (dict "/var/lib/highlander/hold" false) (dict "/var/lib/highlander" true) (empty $values.persistence.size) -}}
 {{- range $values.extraVolumeMounts -}}
-{{- $disks = append $disks (clean .mountPath) -}}
+{{- $_ := set $mounts (clean .mountPath) true -}}
 {{- end -}}
 {{- range $number, $stanza := $config.remote_write -}}
 {{- $path := printf "remoteWrite[%d]" $number -}}
@@ -60,12 +61,55 @@
 {{- if ne (eq (toString $stanza.delivery | lower) "queued") (ne $dir "") -}}
 {{- fail (print $path " needs both `delivery: queued` and queue.dir, or neither") -}}
 {{- end -}}
-{{- $is_on_disk := hasPrefix "/var/lib/highlander/hold/" $dir -}}
-{{- range $disks -}}
-{{- $is_on_disk = or $is_on_disk (hasPrefix (print . "/") (print $dir "/")) -}}
+{{- $is_on_disk := false -}}
+{{- /* The keys come in order, so the innermost mount decides. */ -}}
+{{- range $mount, $is_disk := $mounts -}}
+{{- if hasPrefix (print $mount "/") (print (clean $dir) "/") -}}
+{{- $is_on_disk = $is_disk -}}
+{{- end -}}
 {{- end -}}
 {{- if and $dir (not $is_on_disk) -}}
-{{- fail (print $path ".queue needs a disk: set persistence.size, and a dir under /var/lib/highlander") -}}
+{{- fail (print $path ".queue needs a disk, or its data is lost with the pod: set persistence.size, and a dir under /var/lib/highlander") -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Takes a stanza's path and the stanza, and fails if it has a template. kube-prometheus-stack expands those, but with its
+own values and release name, so expanding them here would give another result.
+*/}}
+{{- define "highlander.literal" -}}
+{{- range $key, $value := last . -}}
+{{- if regexMatch `\{\{-?([ .$]|\\"|[a-z]+ ).*\}\}` (toJson $value) -}}
+{{- fail (print (first $) "." $key " has a template in {{ }}, which this chart does not expand: write its result. If it is no template, move remoteWrite to config.remote_write") -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Takes the values, a value's path and the file that it names, and fails unless the pods may have that file. The chart
+can't see what a webhook mounts, so it trusts /vault/secrets and /var/run/secrets, but for the account's token.
+*/}}
+{{- define "highlander.file" -}}
+{{- $values := index . 0 -}}
+{{- $path := index . 1 -}}
+{{- $file := index . 2 | toString -}}
+{{- $file = ternary $file (print "/etc/highlander/" $file) (isAbs $file) | clean -}}
+{{- $is_of_account := hasPrefix "/var/run/secrets/kubernetes.io/serviceaccount/" $file -}}
+{{- $places := list "/etc/ssl/certs/ca-certificates.crt" "/etc/highlander-keys" "/etc/highlander-admin" "/etc/highlander-secrets" "/var/lib/highlander" "/vault/secrets" -}}
+{{- $places = concat $places (ternary list (list "/var/run/secrets") $is_of_account) ($values.providedPaths | default list) -}}
+{{- range $values.extraVolumeMounts -}}
+{{- $places = append $places .mountPath -}}
+{{- end -}}
+{{- $is_there := false -}}
+{{- range $places -}}
+{{- $is_there = or $is_there (hasPrefix (print (clean . | trimSuffix "/") "/") (print $file "/")) -}}
+{{- end -}}
+{{- if not $is_there -}}
+{{- $advice := "Refer to a Secret in its place, as tlsConfig.ca, .cert, .keySecret, basicAuth.password and authorization.credentials can, or mount the file" -}}
+{{- if $is_of_account -}}
+{{- $advice = "The chart mounts no token, and the pods do not have Prometheus' account. Set serviceAccount.name, and mount a projected volume with its serviceAccountToken or CA" -}}
+{{- end -}}
+{{- fail (printf "%s names %s, which Highlander's pods do not have. %s with extraVolumes and extraVolumeMounts. If your image or a webhook provides the file, list it in providedPaths" $path $file $advice) -}}
 {{- end -}}
 {{- end -}}

@@ -1,6 +1,6 @@
 {{/*
 Turns `remoteWrite` into the program's `remote_write`. Takes a list of the root and a map, which gets the stanzas under
-`list` and the Secrets and ConfigMaps that they refer to under `sources`.
+`list`, the Secrets and ConfigMaps that they refer to under `sources`, and the files that they name under `files`.
 
 Keys may be spelled as in a prometheus.yml or as for the prometheus-operator. Any that the program would refuse fails
 here, and not in the pod.
@@ -9,10 +9,19 @@ here, and not in the pod.
 {{- $result := index . 1 -}}
 {{- $_ := set $result "list" list -}}
 {{- $_ := set $result "sources" list -}}
-{{- range $number, $given := (index . 0).Values.remoteWrite -}}
+{{- $_ := set $result "files" dict -}}
+{{- $values := (index . 0).Values -}}
+{{- $is_used := not (or $values.trial (pick ($values.config | default dict) "remote" "remote_write" "remoteWrite" | values | compact)) -}}
+{{- range $number, $given := $values.remoteWrite -}}
+{{- if $is_used -}}
+{{- include "highlander.literal" (list (printf "remoteWrite[%d]" $number) $given) -}}
+{{- end -}}
 {{- $stanza := dict -}}
 {{- include "highlander.section" (dict "given" $given "out" $stanza "kind" "stanza" "path" (printf "remoteWrite[%d]" $number) "result" $result) -}}
 {{- $_ := set $result "list" (append $result.list $stanza) -}}
+{{- end -}}
+{{- range $path, $file := ternary $result.files dict $is_used -}}
+{{- include "highlander.file" (list $values $path $file) -}}
 {{- end -}}
 {{- end -}}
 
@@ -108,6 +117,11 @@ here, and not in the pod.
 {{- $section = "http_headers" -}}
 {{- $header = dict "secrets" (list $header) -}}
 {{- end -}}
+{{- if and (kindIs "map" $header) (kindIs "slice" $header.files) -}}
+{{- range $number, $file := $header.files -}}
+{{- $_ := set $.result.files (printf "%s.%s.files[%d]" $path $name $number) $file -}}
+{{- end -}}
+{{- end -}}
 {{- if and (kindIs "map" $header) (kindIs "slice" $header.secrets) -}}
 {{- $given := $header.secrets -}}
 {{- $header = omit $header "secrets" -}}
@@ -131,6 +145,9 @@ here, and not in the pod.
 {{- else if and (eq $key "proxy_connect_header") (contains "[{" (toJson $value)) -}}
 {{- fail (print $path " can't refer to a Secret: write its values, and set configInSecret") -}}
 {{- else -}}
+{{- if and $value (regexMatch "_file(_path)?$" $key) -}}
+{{- $_ := set $.result.files $path $value -}}
+{{- end -}}
 {{- $_ := set $.out $key $value -}}
 {{- end -}}
 {{- end -}}

@@ -176,7 +176,7 @@ cluster_lease_password_file cluster_mode cluster_copies cluster_settle remote_wr
 {{- end -}}
 {{- if eq $key "remote_write" -}}
 {{- range $number, $given := $value -}}
-{{- include "highlander.section" (dict "given" $given "out" dict "kind" "stanza" "path" (printf "config.%s[%d]" $typed $number) "result" (dict "sources" list)) -}}
+{{- include "highlander.section" (dict "given" $given "out" dict "kind" "stanza" "path" (printf "config.%s[%d]" $typed $number) "result" (dict "sources" list "files" dict)) -}}
 {{- end -}}
 {{- end -}}
 {{- include "highlander.value" (list (print "config." $typed) $key $value) -}}

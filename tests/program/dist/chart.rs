@@ -413,6 +413,95 @@ fn a_value_that_would_stop_the_pod_fails_the_installation() {
     rendered(&["holdMemory=4GiB", "resources.limits.memory=8589934592"]);
 }
 
+/// Renders the chart with one stanza, which has these keys and by default a URL.
+fn render_stanza(keys: &Value, values: &[&str]) -> (bool, String) {
+    let mut stanza = keys.clone();
+    stanza.as_object_mut().expect("a map").entry("url").or_insert(json!("https://a/w"));
+    helm(&["template", "highlander", "--set-json", &format!("remoteWrite=[{stanza}]")], values)
+}
+
+fn mount_at(path: &str) -> String {
+    format!("extraVolumeMounts[0].name=own,extraVolumeMounts[0].mountPath={path}")
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn a_queue_that_would_be_lost_with_the_pod_fails_the_installation() {
+    for (dir, value, is_taken) in [
+        ("/var/lib/highlander/hold/q", "cores=1".to_owned(), false),
+        ("/var/lib/highlander/hold/q", mount_at("/var/lib/highlander"), false),
+        ("/var/lib/highlander/../q", "persistence.size=5Gi".to_owned(), false),
+        ("/var/lib/highlander/hold/q", "persistence.size=5Gi".to_owned(), true),
+        ("/var/lib/highlander/hold/q", mount_at("/var/lib/highlander/hold/q"), true),
+        ("/disk/q", mount_at("/disk/"), true),
+    ] {
+        let keys = json!({ "delivery": "queued", "queue": { "dir": dir } });
+        let (is_good, text) = render_stanza(&keys, &[&value]);
+        assert_eq!(is_good, is_taken, "{dir} with {value}: {text}");
+        assert!(is_good || text.contains("set persistence.size"), "{text}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn a_template_from_the_stacks_values_fails_the_installation() {
+    for keys in [
+        json!({ "url": "{{ .Values.global.storage }}" }),
+        json!({ "url": "http://storage.{{.Release.Namespace}}/w" }),
+        json!({ "headers": { "X-Scope-OrgID": "{{- $.Values.tenant -}}" } }),
+        json!({ "basicAuth": { "password": { "name": "{{include \"name\" .}}", "key": "a" } } }),
+    ] {
+        let (is_good, text) = render_stanza(&keys, &[]);
+        assert!(!is_good && text.contains("does not expand: write its result"), "{keys}: {text}");
+    }
+    let (is_good, text) = render_stanza(&json!({ "bearerToken": "a{{b}}c" }), &[]);
+    assert!(is_good, "{text}");
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn a_file_that_the_pods_lack_fails_the_installation_until_it_is_provided() {
+    let file = "/etc/prometheus/secrets/login/file";
+    let mount = mount_at("/etc/prometheus");
+    let remedies = [mount.as_str(), "providedPaths={/etc/prometheus}", "trial=true"];
+    for keys in [
+        json!({ "bearerTokenFile": file }),
+        json!({ "tlsConfig": { "caFile": file } }),
+        json!({ "tlsConfig": { "certFile": file } }),
+        json!({ "tlsConfig": { "keyFile": file } }),
+        json!({ "basic_auth": { "password_file": file } }),
+        json!({ "authorization": { "credentialsFile": file } }),
+        json!({ "oauth2": { "tlsConfig": { "caFile": file } } }),
+        json!({ "azureAd": { "workloadIdentity": { "tokenFilePath": file } } }),
+        json!({ "http_headers": { "Key": { "files": [file] } } }),
+    ] {
+        let (is_good, text) = render_stanza(&keys, &[&mount_at("/etc/prom")]);
+        assert!(!is_good && text.contains(&format!("names {file}, which")), "{keys}: {text}");
+        for value in remedies {
+            let (is_good, text) = render_stanza(&keys, &[value]);
+            assert!(is_good, "{keys} with {value}: {text}");
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn the_pods_have_the_files_of_the_image_and_of_webhooks_but_no_token_of_their_account() {
+    for (file, refusal) in [
+        ("/etc/ssl/certs/ca-certificates.crt", None),
+        ("/var/run/secrets/azure/tokens/azure-identity-token", None),
+        ("/vault/secrets/token", None),
+        ("/etc/highlander-admin/password", None),
+        ("../highlander-keys/keys", None),
+        ("token", Some("names /etc/highlander/token")),
+        ("/var/run/secrets/kubernetes.io/serviceaccount/token", Some("Set serviceAccount.name")),
+    ] {
+        let (is_good, text) = render_stanza(&json!({ "bearerTokenFile": file }), &[]);
+        assert_eq!(is_good, refusal.is_none(), "{file}: {text}");
+        assert!(refusal.is_none_or(|it| text.contains(it)), "{file}: {text}");
+    }
+}
+
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn the_keys_of_each_stanza_in_the_manual_pass_the_chart_unchanged() {
@@ -426,7 +515,7 @@ fn the_keys_of_each_stanza_in_the_manual_pass_the_chart_unchanged() {
     let stanzas = Value::from_iter(stanzas);
     let (is_good, text) = helm(
         &["template", "highlander", "--set-json", &format!("remoteWrite={stanzas}")],
-        &["persistence.size=5Gi"],
+        &["persistence.size=5Gi", "providedPaths={/}"],
     );
     assert!(is_good && stanzas[8].is_object(), "{text}");
     assert_eq!(configuration_of(&documents(&text))["remote_write"], stanzas);
