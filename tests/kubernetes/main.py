@@ -10,6 +10,8 @@ import tempfile
 import time
 import traceback
 
+import prometheus_operator
+import weeks
 from scenes import SCENES
 from stage import Failure, Stage, say, show, wait, wait_ready
 from storage import INTERVAL, SERIES, TARGETS, Count
@@ -24,18 +26,21 @@ BLANK = "-" * len(Count._fields)
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--list", action="store_true")
-    for name in "--release", "--before", "--prometheus":
+    for name in "--release", "--before", "--peers", "--operator", "--crds":
         parser.add_argument(name)
     parser.add_argument("--api-server", nargs=2, type=int, metavar=("STATUS", "SECONDS"))
     parser.add_argument("scenes", nargs="*")
     arguments = parser.parse_args()
+    of_operator = [it for it in arguments.scenes if it.startswith(weeks.PREFIX)]
     if arguments.list:
-        return print("\n".join(SCENES))
+        return list_scenes(of_operator)
     os.chdir(tempfile.mkdtemp())
-    stage = Stage(arguments.release, arguments.before, arguments.prometheus)
-    played = [(name, *play(stage, name)) for name in arguments.scenes]
+    stage = Stage(arguments.release, arguments.before, f"{arguments.peers}/prometheus")
+    played = [(name, *play(stage, name)) for name in arguments.scenes if name in SCENES]
     # Judged last, so that a sample which arrives during a later scene still counts against its own.
     rows = [judge(stage, *it) for it in played]
+    if of_operator:
+        rows += play_weeks(stage, arguments, of_operator)
     if arguments.api_server:
         status, seconds = arguments.api_server
         rows.insert(0, ["api-server", seconds, *BLANK, "FAILED" if status else "passed"])
@@ -45,6 +50,17 @@ def main():
     failed = sum(row[-1].startswith("FAILED") for row in rows)
     print(f"\n{len(rows) - failed} of {len(rows)} scenes passed")
     return 1 if failed else 0
+
+
+def list_scenes(of_operator):
+    """Prints the names of all scenes, or returns what is wrong with a week's chosen steps."""
+    try:
+        names = [weeks.parse(it)[0] for it in of_operator]
+    except Failure as error:
+        return str(error)
+    if len(set(names)) < len(names):
+        return "a week can run only once"
+    print("\n".join([*SCENES, *(weeks.PREFIX + it for it in weeks.PLANS)]))
 
 
 def play(stage, name):
@@ -92,6 +108,26 @@ def judge(stage, name, seconds, span, remark):
     limits = ", ".join(f"{most * TARGETS * SERIES} {column}" for column, most in allowed.items())
     words = ["passed", remark, limits and f"may have {limits}"]
     return [name, seconds, *(count or BLANK), "; ".join(filter(None, words))]
+
+
+def play_weeks(stage, arguments, scenes):
+    """Runs the operator's scenes, and returns their rows of the table."""
+    print(f"\n== the operator, {time.strftime('%T')}", flush=True)
+    try:
+        stage.uninstall()
+        victoria_metrics = f"{arguments.peers}/victoria-metrics"
+        prometheus_operator.install(arguments.operator, arguments.crds, victoria_metrics)
+    except Failure as error:
+        say(f"FAILED: {error}")
+        return [["operator", 0, *BLANK, "FAILED: it can't be installed"]]
+    rows = []
+    for name, seconds, rounds, failure in weeks.play_all(
+            scenes, stage.chart, f"{arguments.peers}/prometheus"):
+        count = Count(*BLANK)._replace(stored=rounds["stored"], doubled=rounds["doubled"],
+                                       missing=rounds["missing"] + rounds["missing at an end"])
+        result = "FAILED: " + failure.partition("\n")[0][:100] if failure else "passed"
+        rows.append([name, seconds, *count, result])
+    return rows
 
 
 sys.exit(main())

@@ -18,8 +18,10 @@ from storage import INTERVAL, PORT, TARGETS, Storage
 
 SELECTOR = "app.kubernetes.io/name=highlander"
 LOGS = "/var/log/scenes"
+# `kubectl proxy` answers here, which is far cheaper than a kubectl for each question.
+API = "http://127.0.0.1:8001/api/v1/namespaces"
 # Every command and every wait ends after this many seconds, so that a run always has a table.
-TIMEOUT = 240
+TIMEOUT = 420
 STARTED = time.time()
 
 
@@ -37,7 +39,7 @@ class Stage:
         self.judged_from = None
         self.uninstalled_at = 0
         self.reported = set()
-        import_prometheus(prometheus)
+        import_image("prometheus", {"bin/prometheus": prometheus})
         self.create_namespace()
         os.makedirs(LOGS, exist_ok=True)
         for work in self.storage.serve_forever, self.watch:
@@ -143,7 +145,10 @@ class Stage:
 
 
 def say(text):
-    print(f"{time.time() - STARTED:5.0f} s  {text}", flush=True)
+    """Prints a line. Each of the operator's weeks has threads with its name."""
+    name = threading.current_thread().name
+    week = "" if "Thread" in name else f"{name:7}"
+    print(f"{time.time() - STARTED:5.0f} s  {week}{text}\n", end="", flush=True)
 
 
 def require(condition, otherwise):
@@ -172,23 +177,23 @@ def show(command, expected=0):
     return output
 
 
-def get(url, headers=None):
+def get(url, headers=None, seconds=3):
     request = urllib.request.Request(url, headers=headers or {})
-    with urllib.request.urlopen(request, timeout=3) as answer:
+    with urllib.request.urlopen(request, timeout=seconds) as answer:
         return answer.read().decode()
 
 
-def wait(event, test):
+def wait(event, test, pause=0.3):
     deadline = time.time() + TIMEOUT
     while not (result := test()):
         require(time.time() < deadline, f"not within {TIMEOUT} s: {event}")
-        time.sleep(0.3)
+        time.sleep(pause)
     say(event)
     return result
 
 
-def apply(kind, name, labels=None, **rest):
-    metadata = {"name": name, "labels": labels or {}}
+def apply(kind, name, labels=None, namespace=None, **rest):
+    metadata = {"name": name, "namespace": namespace, "labels": labels or {}}
     manifest = {"apiVersion": "v1", "kind": kind, "metadata": metadata, **rest}
     sh("kubectl apply -f -", json.dumps(manifest))
 
@@ -197,10 +202,9 @@ def set_storage_password(password):
     apply("Secret", "storage-login", stringData={"username": "writer", "password": password})
 
 
-def pods():
-    """Lists Highlander's pods through `kubectl proxy`, which is far cheaper than a kubectl each."""
-    url = f"http://127.0.0.1:8001/api/v1/namespaces/monitoring/pods?labelSelector={SELECTOR}"
-    return json.loads(get(url))["items"]
+def pods(selector=SELECTOR, namespace="monitoring"):
+    url = f"{API}/{namespace}/pods?labelSelector={selector}"
+    return json.loads(get(url, seconds=TIMEOUT))["items"]
 
 
 def name_of(pod):
@@ -216,22 +220,20 @@ def is_ready(pod):
     return "deletionTimestamp" not in pod["metadata"] and conditions.get("Ready") == "True"
 
 
-def wait_ready(replicas=2, replaced=frozenset()):
+def wait_ready(replicas=2, replaced=frozenset(), selector=SELECTOR, namespace="monitoring"):
     """Waits until so many pods are ready, and none of them has a uid in `replaced`."""
     def test():
-        found = pods()
+        found = pods(selector, namespace)
         is_new = all(pod["metadata"]["uid"] not in replaced for pod in found)
         return len(found) == replicas and is_new and all(map(is_ready, found))
-    wait(f"{replicas} ready", test)
+    wait(f"{replicas} ready" + ("" if selector == SELECTOR else f": {selector}"), test)
 
 
 def start_prometheus(name, config):
     apply("ConfigMap", name, data={"prometheus.yml": json.dumps(config)})
     container = {
         "name": "prometheus", "image": "prometheus:1",
-        "env": [{"name": "GOMAXPROCS", "value": "1"}],
-        "command": ["/prometheus", "--config.file=/config/prometheus.yml",
-                    "--storage.tsdb.path=/data"],
+        "args": ["--config.file=/config/prometheus.yml", "--storage.tsdb.path=/data"],
         "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
         "volumeMounts": [{"name": it, "mountPath": f"/{it}"} for it in ("config", "data")]}
     apply("Pod", name, {"app": "sender"}, spec={
@@ -253,14 +255,21 @@ def import_release(folder, repository):
     return charts[0]
 
 
-def import_prometheus(program):
-    """Imports an image of the program and its shared libraries, since none can be pulled."""
-    libraries = re.findall(r"/\S+", attempt(f"ldd {program}")[1])
-    paths = {"prometheus": program} | {path[1:]: path for path in libraries}
-    layer = archive({name: open(path, "rb").read() for name, path in paths.items()})
+def import_image(name, programs, scripts=None):
+    """Imports an image of programs and their shared libraries, since none can be pulled.
+
+    `programs` maps a path in the image to a file, and `scripts` to its bytes. The last one starts.
+    """
+    libraries = re.findall(r"/\S+", "".join(attempt(f"ldd {it}")[1] for it in programs.values()))
+    paths = {path[1:]: path for path in libraries} | programs
+    files = {path: open(source, "rb").read() for path, source in paths.items()} | (scripts or {})
+    layer = archive(files)
+    # The operator expects Prometheus to start in the folder of its data.
+    start = {"User": "65534", "Entrypoint": ["/" + list(files)[-1]], "Env": ["GOMAXPROCS=1"],
+             "WorkingDir": "/prometheus"}
     layers = {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(layer).hexdigest()]}
-    config = {"os": "linux", "architecture": architecture(), "rootfs": layers}
-    manifest = [{"Config": "config", "RepoTags": ["prometheus:1"], "Layers": ["layer"]}]
+    config = {"os": "linux", "architecture": architecture(), "rootfs": layers, "config": start}
+    manifest = [{"Config": "config", "RepoTags": [f"{name}:1"], "Layers": ["layer"]}]
     image = archive({"layer": layer, "config": json.dumps(config).encode(),
                      "manifest.json": json.dumps(manifest).encode()})
     command = "ctr images import -".split()
