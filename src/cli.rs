@@ -341,28 +341,28 @@ macro_rules! admin_command {
         $(#[$about])*
         pub struct $name {
             /// the node's admin listener, https://HOST:PORT if it speaks TLS (default 127.0.0.1:9092)
-            #[argh(option, arg_name = "address", default = "ADMIN.into()")]
-            pub admin: String,
+            #[argh(option, arg_name = "address")]
+            pub admin: Vec<String>,
 
             /// user name, if the listener asks for one
             #[argh(option, arg_name = "name")]
-            pub user: Option<String>,
+            pub user: Vec<String>,
 
             /// file that holds the password
             #[argh(option, arg_name = "file")]
-            pub password_file: Option<String>,
+            pub password_file: Vec<String>,
 
             /// CA certificates that the listener is verified with, if not those of the system
             #[argh(option, arg_name = "file")]
-            pub ca_file: Option<String>,
+            pub ca_file: Vec<String>,
 
             /// client certificate for the listener
             #[argh(option, arg_name = "file")]
-            pub cert_file: Option<String>,
+            pub cert_file: Vec<String>,
 
             /// key of that certificate
             #[argh(option, arg_name = "file")]
-            pub key_file: Option<String>,
+            pub key_file: Vec<String>,
 
             $($own)*
         }
@@ -370,19 +370,24 @@ macro_rules! admin_command {
         impl $name {
             /// Fails if a certificate lacks its key, or a key its certificate.
             pub fn admin_target(&self) -> Result<AdminTarget<'_>, &'static str> {
-                if self.cert_file.is_some() != self.key_file.is_some() {
+                if self.cert_file.is_empty() != self.key_file.is_empty() {
                     return Err("--cert-file and --key-file are needed together");
                 }
                 Ok(AdminTarget {
-                    admin: &self.admin,
-                    user: self.user.as_deref(),
-                    password_file: self.password_file.as_deref(),
-                    ca_file: self.ca_file.as_deref(),
-                    certificate: self.cert_file.as_deref().zip(self.key_file.as_deref()),
+                    admin: last(&self.admin).unwrap_or(ADMIN),
+                    user: last(&self.user),
+                    password_file: last(&self.password_file),
+                    ca_file: last(&self.ca_file),
+                    certificate: last(&self.cert_file).zip(last(&self.key_file)),
                 })
             }
         }
     };
+}
+
+/// The last of a repeated flag counts, so that a script can append its own to a command that the status offers.
+fn last(values: &[String]) -> Option<&str> {
+    values.last().map(String::as_str)
 }
 
 admin_command! {
@@ -530,6 +535,12 @@ impl Cli {
                 *switch = Some(false);
             }
         }
+        // Ignored, an address before the command would send it to whichever node has the default one.
+        if let Some(Command::Ctl(Ctl { admin, .. }) | Command::Status(Status { admin, .. })) =
+            &mut cli.command
+        {
+            admin.splice(..0, cli.admin.clone());
+        }
         Ok(cli)
     }
 }
@@ -584,6 +595,17 @@ mod tests {
         assert_eq!(cli.instance_id.as_deref(), Some("7"));
         assert_eq!(cli.remote_user.as_deref(), Some("me"));
         assert_eq!(cli.remote_password, Some(Secret("secret".into())));
+    }
+
+    #[test]
+    fn the_last_admin_address_counts_even_before_the_command() {
+        let admin = |args: &[&str]| match parse(args).expect("good flags").command {
+            Some(Command::Status(it)) => it.admin_target().map(|it| it.admin.to_owned()).ok(),
+            _ => None,
+        };
+        assert_eq!(admin(&["--admin", "a:1", "status"]).as_deref(), Some("a:1"));
+        let three = ["--admin", "a:1", "status", "--admin", "b:2", "--admin", "c:3"];
+        assert_eq!(admin(&three).as_deref(), Some("c:3"));
     }
 
     #[test]

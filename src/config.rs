@@ -336,6 +336,10 @@ impl Config {
     pub fn repair_settings(&self) -> RepairSettings {
         let IdentityConfig { replica_labels, group_labels, .. } = &self.recognition;
         let remote = self.endpoints.first().filter(|it| !it.is_trial && !it.url.contains("***"));
+        let with_login = self.endpoints.iter().filter(|it| {
+            it.has_password() || it.tls.iter().any(|tls| tls.pems().iter().any(Option::is_some))
+        });
+        let ca_file = self.endpoints.first().and_then(|it| it.tls.as_ref()?.ca_file.as_ref());
         RepairSettings {
             file: self.endpoints_file.as_ref().map(|it| it.display().to_string()),
             endpoints: self.endpoints.iter().map(|it| it.name.clone()).collect(),
@@ -347,6 +351,9 @@ impl Config {
                 .collect(),
             group_labels: group_labels.names().to_vec(),
             tenant_headers: self.recognition.tenant_headers.clone(),
+            with_login: with_login.map(|it| it.name.clone()).collect(),
+            ca_file: ca_file.map(|it| it.display().to_string()),
+            has_user: self.endpoints.first().is_some_and(|it| it.authorization.is_some()),
         }
     }
 

@@ -60,6 +60,7 @@ pub mod config;
 pub mod credentials;
 pub mod ctl;
 pub mod demo;
+pub mod diagnosis;
 pub mod election;
 pub mod http_client;
 pub mod incidents;

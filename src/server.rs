@@ -27,6 +27,7 @@ use arc_swap::ArcSwap;
 
 use crate::admin;
 use crate::admin::incidents::IncidentThread;
+use crate::admin::listener::Listener;
 use crate::admin::reloads::ReloadStatus;
 use crate::admin::reporter::{self, ReporterThread};
 use crate::admin::state::{AdminState, Upstreams};
@@ -109,11 +110,11 @@ pub fn start_with(
     let log = Log::start(config.log_level, config.log_format).map_err(StartError::Thread)?;
     let bound = config.listen.iter().map(|address| bind(*address));
     let (listeners, addresses): (Vec<_>, Vec<_>) = bound.collect::<Result<_, _>>()?;
-    let access = listener_access::admin_access(config.admin.as_ref(), &log)?;
+    let admin_access = Arc::new(listener_access::admin_access(config.admin.as_ref(), &log)?);
     let SourceAccess { password_checker, password_thread, nodes_tls } =
         listener_access::source_access(&config, &log)?;
     let admin = config.admin.as_ref().map(|admin| bind(admin.address)).transpose()?;
-    let admin = admin.map(|(listener, _)| admin::start(listener, access, &log));
+    let admin = admin.map(|(listener, _)| admin::start(listener, admin_access.clone(), &log));
     let admin = admin.transpose().map_err(StartError::Thread)?;
     for line in opening_lines(&config, &addresses) {
         log.info(&line);
@@ -129,6 +130,8 @@ pub fn start_with(
     let state = open_state_file(&config)?;
     let cluster =
         cluster_setup(&config, &addresses, admin.as_ref().map(|it| it.address()), clock, &log)?;
+    let announced_admin = cluster.as_ref().and_then(|it| it.admin);
+    let admin_address = announced_admin.or(admin.as_ref().map(|it| it.address()));
     let thread_settings = thread_settings::of(&config).shared();
     let groups = GroupRegistry::new(cores, thread_settings::sources_max(&config));
     groups.set_bounds(config.groups_max, thread_settings::sources_max(&config));
@@ -245,6 +248,7 @@ pub fn start_with(
         reloads: CopyOnWrite::new(ReloadStatus::since(began)),
         odd_settings: ArcSwap::from_pointee(config.odd_settings.clone()),
         repair_settings: ArcSwap::from_pointee(config.repair_settings()),
+        listener: admin_address.map(|it| Listener::new(it, admin_access)),
         incidents: Default::default(),
         cluster: cluster_handle.clone(),
         peers: ArcSwap::default(),

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::admin::state::{AdminState, EndpointQueue, describe_group, lossy_text, source_name};
+use crate::admin::state::{AdminState, EndpointQueue, lossy_text, source_name};
 use crate::base::limits::{LOG_LINE_BYTES_MAX, OPERATOR_REQUEST_TIMEOUT};
 use crate::base::text::{counted, shortened};
 use crate::base::time::Millis;
+use crate::diagnosis::words::describe_group;
 use crate::election::group_state::{GroupState, OperatorRequest};
 use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
 use crate::election::promotion::WantedSource;

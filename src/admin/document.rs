@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::incidents::finding::Reach;
+
 /// The whole document.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -57,6 +59,13 @@ pub struct Incident {
     pub text: String,
     pub remedy: String,
     pub command: Option<String>,
+    /// The last flags of `command`.
+    pub ctl: Option<Reach>,
+    /// Incidents with the same problem have one cause.
+    pub problem: Option<String>,
+    /// Only this node's metrics need it.
+    #[serde(skip)]
+    pub is_of_standbys: bool,
     pub start: i64,
     pub end: Option<i64>,
     pub times: u32,

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 
-use crate::admin::document;
 use crate::admin::state::{AdminState, without_default_group};
+use crate::admin::{document, snapshot};
 use crate::base::limits::FAULTS_SHOWN_MAX;
 use crate::base::text::plain;
 use crate::base::time::UnixMillis;
+use crate::diagnosis::{all, node};
 use crate::election::source::GroupName;
-use crate::incidents::finding::line;
+use crate::incidents::finding::{Finding, Reach, line};
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::tracker::{Incident, QUIET, Tracker};
 use crate::runtime::log::{Level, local_time};
@@ -52,6 +53,15 @@ impl IncidentThread {
 }
 
 impl AdminState {
+    /// Lists the faults of the process itself. Empty if it is healthy.
+    pub fn unhealthy_reasons(&self) -> Vec<Finding> {
+        node::unhealthy_reasons(&snapshot::process(self))
+    }
+
+    pub fn unready_reasons(&self) -> Vec<Finding> {
+        all::unready_reasons(&snapshot::of(self))
+    }
+
     /// Looks at the node, logs what is new, and returns the open incidents, the most severe first.
     pub fn open_incidents(&self) -> Vec<document::Incident> {
         let (tracker, now) = self.look();
@@ -63,7 +73,7 @@ impl AdminState {
         // Locked before the look, so that an older look can't follow a newer one. A panic ends the
         // process, so nobody finds the lock poisoned.
         let mut tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut findings = self.findings();
+        let mut findings = all::findings(&snapshot::of(self));
         if self.has_only_default_group() {
             findings.iter_mut().for_each(|it| it.text = without_default_group(&it.text));
         }
@@ -114,6 +124,9 @@ fn json(incident: &Incident, now: UnixMillis) -> document::Incident {
         text: shown(&finding.text) + &pause.unwrap_or_default(),
         remedy: shown(&finding.remedy),
         command: finding.command.as_deref().map(shown),
+        ctl: finding.reach.clone(),
+        problem: finding.problem.as_deref().map(shown),
+        is_of_standbys: finding.is_of_standbys,
         start: start.0,
         end: end.map(|it| it.0),
         times: *times,
@@ -129,6 +142,15 @@ impl document::Incident {
 
     pub fn is_fault(&self) -> bool {
         self.severity() > Severity::Note
+    }
+
+    /// Lets the offered command reach its node in another way.
+    pub fn redirect(&mut self, reach: Reach) {
+        let Some(command) = &mut self.command else { return };
+        // The command of an earlier release names no node.
+        let flags = self.ctl.as_ref().map(Reach::flags).unwrap_or_default();
+        *command = command.strip_suffix(&flags).unwrap_or(command).to_owned() + &reach.flags();
+        self.ctl = Some(reach);
     }
 
     /// Returns where and what is the case, and what to do, in one line.
@@ -153,6 +175,10 @@ pub fn shown(all: &[document::Incident]) -> Vec<document::Incident> {
                 kind,
                 severity,
                 start,
+                problem: it
+                    .problem
+                    .clone()
+                    .filter(|_| others.iter().all(|other| other.problem == it.problem)),
                 title: text.clone(),
                 text,
                 ..Default::default()

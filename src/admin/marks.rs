@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use crate::admin::document::{Incident, Mark};
-use crate::admin::faults::is_leaderless;
 use crate::admin::overview::mark;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
@@ -39,7 +38,8 @@ pub fn of(
         group.operator_request().map(|_| "an operator has asked for a change"),
     ];
     let mut all = Vec::from_iter(open.iter().map(|it| (it.severity(), &*it.label)));
-    all.extend(is_leaderless(group).then_some((leaderless, "no node leads")));
+    let is_leaderless = matches!(view.role, NodeRole::LeaderUnknown | NodeRole::LeaderGone);
+    all.extend(is_leaderless.then_some((leaderless, "no node leads")));
     all.extend(notes.into_iter().flatten().map(|it| (Severity::Note, it)));
     all.sort_by_key(|it| Reverse(it.0));
     all.dedup();

@@ -101,6 +101,11 @@ fn faults(state: &AdminState, out: &mut Exposition) {
             .count();
         family.sample(&[("kind", kind.name().into())], count as f64);
     }
+    let help =
+        "Those of the present faults that keep none of a promoted replica's data from the storage.";
+    let count = open.iter().filter(|it| it.is_fault() && it.is_of_standbys).count();
+    let mut family = out.family("highlander_standby_faults", MetricKind::Gauge, help);
+    family.sample(&[("kind", Kind::Refusals.name().into())], count as f64);
 }
 
 /// Exports the cluster's size, and this node's readiness and leases.

@@ -3,8 +3,8 @@
 //! The listener has threads of its own and reads only shared state, so it answers when a core
 //! hangs. It forwards nothing. It starts before the node does: a long start must not fail a liveness probe.
 //!
-//! `faults.rs` finds the faults that the status reports. `reporter.rs` exchanges reports and losses
-//! with the other nodes, and `summary.rs` builds the top of the page.
+//! `snapshot.rs` reads the node for the [diagnosis](crate::diagnosis). `reporter.rs` exchanges reports
+//! and losses with the other nodes, and `summary.rs` builds the top of the page.
 //!
 //! # To add a field to the status
 //!
@@ -13,33 +13,25 @@
 //! through `LedgerStatus`, and values from other nodes through `report.rs` and `overview.rs`.
 
 pub mod actions;
-mod command;
 mod completeness;
-mod culprits;
-mod discards;
 pub mod document;
 mod explain;
-mod faults;
-mod flow;
-mod group_faults;
 mod health;
 pub mod incidents;
+pub mod listener;
 mod losses;
 mod marks;
 pub mod metrics;
-mod notes;
 mod overview;
 pub mod peers;
-mod refusal_faults;
 pub mod reloads;
 mod repair_offer;
 pub mod report;
 pub mod reporter;
-pub mod sender_faults;
+pub mod snapshot;
 pub mod state;
 pub mod status;
 pub mod status_page;
-mod storage_faults;
 mod stream;
 mod summary;
 mod waiting;
@@ -97,7 +89,11 @@ pub struct RunningAdmin {
 
 /// Starts the admin listener's thread. Until [`RunningAdmin::on_started`] is called, `/-/healthy`
 /// answers 200 and every other path 503.
-pub fn start(listener: TcpListener, access: ListenerAccess, log: &Log) -> io::Result<RunningAdmin> {
+pub fn start(
+    listener: TcpListener,
+    access: Arc<ListenerAccess>,
+    log: &Log,
+) -> io::Result<RunningAdmin> {
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     let (stop_signal, stopped) = UnixStream::pair()?;
@@ -138,7 +134,7 @@ impl RunningAdmin {
 
 /// The state that all connections of the admin listener share.
 struct AdminServer {
-    access: ListenerAccess,
+    access: Arc<ListenerAccess>,
     node: OnceLock<StartedNode>,
     open_connections: AtomicUsize,
     is_stopping: AtomicBool,

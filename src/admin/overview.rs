@@ -2,11 +2,12 @@
 
 use std::cmp::Reverse;
 
-use crate::admin::completeness::UNNAMED_TARGET;
 use crate::admin::peers::ITEMS_MAX;
 use crate::admin::report::{Note, Report, ReportedFault};
 use crate::admin::state::AdminState;
-use crate::admin::{document, health, incidents, notes, waiting};
+use crate::admin::{document, health, incidents, snapshot, waiting};
+use crate::diagnosis::notes;
+use crate::diagnosis::targets::UNNAMED_TARGET;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss_list::Loss;
 use crate::incidents::verdict::{Open, Past, verdict};
@@ -54,11 +55,12 @@ impl Overview {
         let (faults, news): (Vec<_>, Vec<_>) =
             shared.into_iter().take(ITEMS_MAX).partition(|it| it.is_fault());
         let own_faults = Vec::from_iter(self.open.iter().filter(|it| it.is_fault()).cloned());
+        let notes = notes::all(&snapshot::of(state), snapshot::remarks(state));
         Report {
             verdict: verdict_json(&own_faults, Past::Clean),
             faults: faults.into_iter().map(ReportedFault::of).collect(),
             news: news.into_iter().map(ReportedFault::of).collect(),
-            notes: notes::all(state).into_iter().map(|text| Note { text }).collect(),
+            notes: notes.into_iter().map(|text| Note { text }).collect(),
             received: counts.received,
             stored: counts.stored,
             covered: counts.covered,
@@ -85,6 +87,7 @@ pub fn verdict_json(open: &[document::Incident], past: Past) -> document::Mark {
         kind: Kind::named(&it.kind),
         severity: it.severity(),
         title: &it.title,
+        problem: it.problem.as_deref(),
     });
     let (severity, text) = verdict(&Vec::from_iter(all), past);
     mark(severity, &text)

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use crate::admin::report::Report;
 use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::time::{Millis, UnixMillis};
-use crate::incidents::finding::Finding;
-use crate::incidents::kind::{Kind, Severity};
-use crate::runtime::log::local_time;
+use crate::diagnosis::snapshot::{Cluster, Departure};
+use crate::diagnosis::storage::is_outage;
+use crate::incidents::kind::Kind;
 
 /// The interval at which a node sends its status report to the other nodes.
 pub const REPORT_EVERY: Millis = Millis(2_000);
@@ -24,10 +24,6 @@ const REPORT_TIMEOUT: Millis = Millis(5 * REPORT_EVERY.0);
 const REPORT_LIST_KEYS: [&str; 5] = ["faults", "targets", "notes", "news", "replicas"];
 /// Limit on the items of each list in a report, such as its faults.
 pub const ITEMS_MAX: usize = 32;
-/// A node that was stopped on purpose is a fault after this: a pod needs less to move to another
-/// machine, with its image and its volume.
-const RESTART_MAX: Millis = Millis(180_000);
-const NORMAL_IN_RESTART: &str = "That is normal in a restart.";
 /// Limit on remembered departed nodes; more than any cluster has.
 const DEPARTED_PEERS_MAX: usize = 256;
 
@@ -42,15 +38,6 @@ pub struct Peers {
     last_ending_at: Option<Millis>,
     /// Nodes that have left and have not been replaced, oldest first.
     gone: Vec<Departure>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Departure {
-    address: SocketAddr,
-    at: Millis,
-    unix_at: UnixMillis,
-    /// The node has announced its shutdown.
-    is_planned: bool,
 }
 
 /// The parts of one live node's status report that have arrived so far.
@@ -101,7 +88,8 @@ impl Peers {
         // replacement first.
         let are_enough = living.len() + 1 >= self.configured.max(2);
         for (address, member) in self.members.iter().filter(|(it, _)| !living.contains(it)) {
-            let is_planned = member.report().is_some_and(|it| it.ending);
+            let report = member.report().unwrap_or_default();
+            let is_planned = report.ending;
             let is_replaced = is_planned || self.last_peer_joined_at > member.last_report_at;
             if self.gone.len() < DEPARTED_PEERS_MAX && !(are_enough && is_replaced) {
                 self.gone.push(Departure {
@@ -109,6 +97,7 @@ impl Peers {
                     at: now,
                     unix_at: unix_now,
                     is_planned,
+                    outages: outages(&report),
                 });
             }
         }
@@ -144,15 +133,6 @@ impl Peers {
         }
     }
 
-    /// Reports copies or a transfer that failed at this time. That is only a note if a node was
-    /// stopping then: it closes its port before the others have all seen it leave.
-    pub fn failed_copies(&self, found: Finding, failed_at: Millis) -> Finding {
-        match self.last_ending_at.is_some_and(|it| failed_at.since(it) < REPORT_TIMEOUT) {
-            true => Finding { severity: Severity::Note, ..found.remedy(NORMAL_IN_RESTART) },
-            false => found,
-        }
-    }
-
     /// Returns the report of each living node that sends any.
     pub fn reports(&self, now: Millis) -> Vec<(SocketAddr, Report)> {
         let fresh =
@@ -169,43 +149,41 @@ impl Peers {
         silent.map(|(address, _)| *address)
     }
 
-    /// Describes the nodes that have left, or reports that some have never joined.
-    pub fn findings(&self, now: Millis) -> Vec<Finding> {
-        let gone = |Departure { address, at, unix_at, is_planned }: &Departure| {
-            let (since, is_due) = (local_time(*unix_at), now.since(*at) >= RESTART_MAX);
-            let text = match is_planned {
-                true => format!("node {address} was stopped at {since}, and is not back yet"),
-                false => format!("node {address} has not answered since {since}"),
-            };
-            let found = Finding {
-                since: Some(*unix_at),
-                ..Kind::NodeGone.found(text).of("node", &address.to_string())
-            };
-            match *is_planned && !is_due {
-                true => Finding { severity: Severity::Note, ..found.remedy(NORMAL_IN_RESTART) },
-                false => found,
-            }
-        };
-        let (there, configured) = (self.members.len() + 1, self.configured);
-        match self.gone.is_empty() && there < configured && now >= REPORT_TIMEOUT {
-            true => {
-                let text = format!(
-                    "the cluster has only {there} of the {configured} nodes that --cluster-connect names"
-                );
-                vec![
-                    Kind::NodeGone
-                        .found(text)
-                        .remedy("Start the others, and check the network between the nodes."),
-                ]
-            }
-            false => self.gone.iter().map(gone).collect(),
+    pub fn snapshot(&self, now: Millis) -> Cluster {
+        Cluster {
+            configured: self.configured,
+            others: self.members.len(),
+            last_ending_at: self.last_ending_at,
+            gone: self.gone.clone(),
+            has_outage: self.reports(now).iter().any(|(_, it)| !outages(it).is_empty()),
         }
     }
+}
+
+/// Lists the storages that a report has as down, each with the start of its outage.
+fn outages(report: &Report) -> Vec<(String, UnixMillis)> {
+    let of_storages = report.faults.iter().filter(|it| it.kind == Kind::Endpoint.name());
+    let incidents = of_storages.filter_map(|it| it.incident.as_ref());
+    let down = incidents.filter(|it| is_outage(it.problem.as_deref()));
+    down.map(|it| (it.name.clone(), UnixMillis(it.start))).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::diagnosis::all;
+    use crate::diagnosis::snapshot::{Snapshot, Time};
+    use crate::incidents::finding::Finding;
+    use crate::incidents::kind::Severity;
+
+    fn snapshot(peers: &Peers, now: Millis) -> Snapshot {
+        let time = Time { now, ..Time::default() };
+        Snapshot { time, cluster: peers.snapshot(now), ..Snapshot::default() }
+    }
+
+    fn findings(peers: &Peers, now: Millis) -> Vec<Finding> {
+        all::findings(&snapshot(peers, now))
+    }
 
     fn node(port: u16) -> SocketAddr {
         ([10, 0, 0, 1], port).into()
@@ -217,7 +195,10 @@ mod tests {
             REPORT_TIMEOUT,
             UnixMillis(0),
         );
-        peers.findings(REPORT_TIMEOUT).iter().map(|it| it.text.chars().take(22).collect()).collect()
+        findings(peers, REPORT_TIMEOUT)
+            .iter()
+            .map(|it| it.text.chars().take(22).collect())
+            .collect()
     }
 
     #[test]
@@ -241,17 +222,20 @@ mod tests {
         with_members(peers, &[1]);
         peers.on_report_piece(node(1), json!({ "head": { "ending": true } }), REPORT_TIMEOUT);
         with_members(peers, &[]);
-        let severity = |now| peers.findings(now)[0].severity;
+        let severity = |now| findings(peers, now)[0].severity;
         assert_eq!(
-            [RESTART_MAX, RESTART_MAX.after(REPORT_TIMEOUT)].map(severity),
+            [Millis(180_000), Millis(180_000).after(REPORT_TIMEOUT)].map(severity),
             [Severity::Note, Severity::Wrong]
         );
     }
 
     #[test]
     fn copies_that_fail_during_a_planned_stop_are_no_fault() {
-        let (mut peers, found) = (Peers::new(2), Kind::NoCopies.found("refused"));
-        let severity = |peers: &Peers, at| peers.failed_copies(found.clone(), Millis(at)).severity;
+        let mut peers = Peers::new(2);
+        let severity = |peers: &Peers, at| {
+            let errors = vec![(Kind::NoCopies, (Millis(at), "refused".into()).into())];
+            all::findings(&Snapshot { errors, ..snapshot(peers, Millis(at)) })[0].severity
+        };
         with_members(&mut peers, &[1]);
         peers.on_report_piece(node(1), json!({ "head": { "ending": false } }), Millis(18_000));
         assert_eq!(severity(&peers, 19_000), Severity::Wrong);

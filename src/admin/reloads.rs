@@ -30,18 +30,6 @@ impl ReloadStatus {
         self.refused += 1;
         self.faults = faults;
     }
-
-    /// Describes the faults of the last reload in one sentence, if it was refused.
-    pub fn fault(&self) -> Option<String> {
-        let (first, others) = self.faults.split_first()?;
-        let more = match others.len() {
-            0 => String::new(),
-            more => format!(" ({more} more)"),
-        };
-        Some(format!(
-            "the last reload failed, so the previous configuration still applies: {first}{more}"
-        ))
-    }
 }
 
 #[cfg(test)]
@@ -51,13 +39,10 @@ mod tests {
     #[test]
     fn a_refusal_is_reported_until_one_is_taken_over() {
         let mut last = ReloadStatus::since(UnixMillis(5));
-        assert_eq!(last.fault(), None);
         last.on_refused(vec!["a is bad".into(), "b too".into()]);
-        let expected = "the last reload failed, so the previous configuration still applies: a is bad (1 more)";
-        assert_eq!(last.fault().as_deref(), Some(expected));
         assert_eq!((last.taken, last.refused, last.last_applied_at), (0, 1, UnixMillis(5)));
         last.on_applied(UnixMillis(9));
         assert_eq!((last.taken, last.refused, last.last_applied_at), (1, 1, UnixMillis(9)));
-        assert_eq!(last.fault(), None);
+        assert!(last.faults.is_empty());
     }
 }

@@ -3,12 +3,12 @@
 use chrono::{DateTime, Local, SecondsFormat};
 use percent_encoding::percent_decode_str;
 
-use crate::admin::command::shell_word;
 use crate::admin::state::{AdminState, RepairSettings, lossy_text};
+use crate::base::text::shell_word;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::GroupName;
 use crate::incidents::loss_list::Loss;
-use crate::wire::http::credentials::is_credential;
+use crate::wire::http::credentials::{Fingerprint, is_credential};
 use crate::wire::http::tenant::TenantHeaders;
 
 /// A loss may have the times of its requests, which come after their scrapes.
@@ -21,6 +21,8 @@ struct Senders {
     /// The group is named after its values of `--group-labels`.
     is_labelled: bool,
     replicas: usize,
+    /// The senders' own `Authorization`, which is passed on unless the endpoint has one.
+    login: Fingerprint,
 }
 
 /// Returns whether all known senders of a loss's group are agents, which have nothing to copy from.
@@ -47,6 +49,7 @@ pub fn of(state: &AdminState, loss: &Loss) -> (String, String) {
         is_labelled: (state.ledgers.context.values.all.lock_blocking().groups)
             .is_own(&first_seat.tenant, &first_seat.group),
         replicas: sources.len(),
+        login: sources.first().map(|it| it.credentials.authorization()).unwrap_or_default(),
     };
     offer(&state.repair_settings.load(), loss, &first_seat.labels(), &senders)
 }
@@ -83,6 +86,12 @@ fn offer(
             settings.group_labels.iter().zip(values).map(|(name, it)| format!("{name}={it:?}"));
         flags.push(("storage-match", Vec::from_iter(matchers).join(",")));
     }
+    let endpoint = loss.endpoint.as_ref().or(settings.endpoints.first());
+    let has_own_login =
+        settings.file.is_some() && endpoint.is_some_and(|it| settings.with_login.contains(it));
+    if !has_own_login {
+        needs += login(settings, senders, &mut flags);
+    }
     flags.push(("storage", "URL".into()));
     if settings.file.is_none() {
         let remote = settings.remote.as_ref().and_then(|(url, is_prefix)| match is_prefix {
@@ -91,13 +100,35 @@ fn offer(
         });
         needs
             .extend(remote.is_none().then_some(" --remote is the storage's URL for remote write."));
-        needs += " If the storage needs a login, add --user and --password-file.";
         flags.push(("remote", remote.unwrap_or_else(|| "URL".into())));
     }
     flags.extend(vec![("replica", "URL".into()); senders.replicas.max(2)]);
     let words = flags.iter().map(|(flag, value)| format!(" --{flag} {}", shell_word(value)));
     needs += " Run it a few minutes after the loss, and then acknowledge the loss.";
-    (format!("highlander repair{}", String::from_iter(words)), needs)
+    let credentials = if has_own_login { " --endpoint-credentials" } else { "" };
+    (format!("highlander repair{}{credentials}", String::from_iter(words)), needs)
+}
+
+/// Adds the flags of the storage's login, and returns the sentence about their placeholders.
+fn login(
+    settings: &RepairSettings,
+    senders: &Senders,
+    flags: &mut Vec<(&str, String)>,
+) -> &'static str {
+    flags.extend(
+        settings.ca_file.clone().filter(|_| settings.file.is_none()).map(|it| ("ca-file", it)),
+    );
+    let (user, password) = (("user", "NAME".into()), ("password-file", "FILE".into()));
+    if settings.has_user && settings.file.is_none() || matches!(senders.login, Fingerprint::User(_))
+    {
+        flags.extend([user, password]);
+        " NAME is the storage's user, and FILE has its password."
+    } else if senders.login != Fingerprint::Absent {
+        flags.push(password);
+        " FILE has the storage's token."
+    } else {
+        " If the storage needs a login, add --user and --password-file."
+    }
 }
 
 /// Returns `None` for a tenant that is not named by headers alone, or is named by a secret.
@@ -142,13 +173,40 @@ mod tests {
             group_labels: vec!["region".into(), "cluster".into()],
             ..RepairSettings::default()
         };
-        let senders = Senders { path: Some("/api/v1/push".into()), is_labelled: true, replicas: 1 };
+        let senders = Senders {
+            path: Some("/api/v1/push".into()),
+            is_labelled: true,
+            replicas: 1,
+            ..Senders::default()
+        };
         let expected = r#"--replica-labels __replica__ --tenant a --storage-match 'region="eu",cluster="it'\''s"' --storage URL --remote http://mimir:8080/api/v1/push --replica URL --replica URL"#;
         assert_eq!(flags(&settings, "a", &senders).0, expected);
         let (command, needs) = flags(&settings, "/insert/4", &Senders::default());
         assert!(needs.contains("--user and --password-file"), "{needs}");
         assert!(command.contains("__ --storage URL --remote URL"), "{command}");
         assert!(needs.contains("tenant /insert/4") && needs.contains("--remote is"), "{needs}");
+    }
+
+    #[test]
+    fn the_command_has_the_login_that_the_storage_gets() {
+        let by_flags = RepairSettings { endpoints: vec!["a".into()], ..RepairSettings::default() };
+        let by_file = RepairSettings { file: Some("/f".into()), ..by_flags.clone() };
+        let (user, token) =
+            ("--user NAME --password-file FILE --storage", "--password-file FILE --storage");
+        for (settings, login, expected) in [
+            (RepairSettings { has_user: true, ..by_flags.clone() }, Fingerprint::Absent, user),
+            (by_flags, Fingerprint::Token(1), token),
+            (by_file.clone(), Fingerprint::User(1), user),
+            (
+                RepairSettings { with_login: vec!["a".into()], ..by_file },
+                Fingerprint::User(1),
+                "URL --endpoint-credentials",
+            ),
+        ] {
+            let (command, _) = flags(&settings, "", &Senders { login, ..Senders::default() });
+            assert!(command.contains(expected), "{command}");
+            assert_eq!(command.contains("--user"), expected == user, "{command}");
+        }
     }
 
     #[test]

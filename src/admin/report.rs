@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::document::{Component, FilledTarget, Incident, Mark};
 use crate::base::text::plain;
+use crate::incidents::finding::Reach;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss_list::GroupLabels;
 
@@ -79,7 +80,22 @@ impl ReportedFault {
         });
         let (tenant, group) = self.group.clone().unzip();
         let (kind, text) = (self.kind.clone(), plain(&self.text).into_owned());
-        Incident { kind, tenant, group, text, node: Some(node.to_string()), ..known }
+        let mut incident =
+            Incident { kind, tenant, group, text, node: Some(node.to_string()), ..known };
+        // Pasted here, a loopback address would steer this machine's node.
+        let Reach { admin, login } = incident.ctl.clone().unwrap_or_default();
+        let address = admin.trim_start_matches("https://").parse::<SocketAddr>().ok();
+        let is_reached =
+            address.is_some_and(|it| !it.ip().is_loopback() || node.ip().is_loopback());
+        if incident.command.is_some() && !is_reached {
+            let value = if admin.is_empty() { "its admin address" } else { &admin };
+            incident.remedy = format!(
+                "{} this on the machine of that node, with {value} for ADDRESS:",
+                incident.remedy.trim_end_matches(':')
+            );
+            incident.redirect(Reach { admin: "ADDRESS".into(), login });
+        }
+        incident
     }
 }
 
@@ -87,4 +103,29 @@ impl ReportedFault {
 #[serde(default)]
 pub struct Note {
     pub text: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_nodes_command_never_steers_a_node_of_this_machine() {
+        let command = |admin: Option<&str>| {
+            let ctl = admin.map(|it| Reach { admin: it.into(), login: String::new() });
+            let flags = ctl.as_ref().map(Reach::flags).unwrap_or_default();
+            let incident =
+                Incident { command: Some(format!("ctl skip{flags}")), ctl, ..Incident::default() };
+            ReportedFault::of(incident)
+                .incident(([10, 0, 0, 2], 1).into(), &Mark::default())
+                .command
+        };
+        assert_eq!(
+            command(Some("10.0.0.2:9092")).as_deref(),
+            Some("ctl skip --admin 10.0.0.2:9092")
+        );
+        for admin in [Some("127.0.0.1:9092"), Some("https://[::1]:9092"), None] {
+            assert_eq!(command(admin).as_deref(), Some("ctl skip --admin ADDRESS"));
+        }
+    }
 }

@@ -199,7 +199,9 @@ fn shorten(value: &mut Value, bytes_max: usize) {
             ("text" | "words" | "remedy" | "title" | "label", Value::String(text)) => {
                 *text = shortened(text, bytes_max).into_owned()
             }
-            ("command", command) if bytes_max < TEXT_TRUNCATION_BYTES[2] => *command = Value::Null,
+            ("command" | "ctl" | "problem", command) if bytes_max < TEXT_TRUNCATION_BYTES[2] => {
+                *command = Value::Null
+            }
             ("examples", Value::Array(all)) => all.truncate(bytes_max / TEXT_TRUNCATION_BYTES[2]),
             (_, value) => shorten(value, bytes_max),
         }

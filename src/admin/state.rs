@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwap;
 
+use crate::admin::listener::Listener;
 use crate::admin::peers::Peers;
 use crate::admin::reloads::ReloadStatus;
 use crate::base::text::is_hidden;
@@ -17,11 +18,11 @@ use crate::cluster::cluster_handle::ClusterHandle;
 use crate::election::group_state::GroupRegistry;
 use crate::election::group_state::GroupState;
 use crate::election::source::{GroupName, SourceName};
-use crate::incidents::finding::{self, DEFAULT_GROUP};
+use crate::incidents::finding::DEFAULT_GROUP;
 use crate::incidents::tracker::Tracker;
 use crate::journal::io::writer::SharedWriter;
-use crate::ledger::io::handovers::HandoverUnderWay;
 use crate::ledger::io::registry::LedgerRegistry;
+use crate::ledger::reports::status::HandoverUnderWay;
 use crate::proxy::core::CoreHandle;
 use crate::queue::io::handle::QueueHandle;
 use crate::runtime::clock::Clock;
@@ -51,6 +52,8 @@ pub struct AdminState {
     /// Describes the current settings that are hardly meant.
     pub odd_settings: ArcSwap<Vec<String>>,
     pub repair_settings: ArcSwap<RepairSettings>,
+    /// `None` without `--admin`.
+    pub listener: Option<Listener>,
     /// No core or sender takes this lock.
     pub incidents: Mutex<Tracker>,
     /// `None` without a cluster.
@@ -86,6 +89,12 @@ pub struct RepairSettings {
     pub replica_labels: Vec<String>,
     pub group_labels: Vec<String>,
     pub tenant_headers: TenantHeaders,
+    /// The endpoints that have a password, a token or TLS settings of their own.
+    pub with_login: Vec<String>,
+    /// The value of `--remote-ca-file`.
+    pub ca_file: Option<String>,
+    /// `--remote` has a user and a password.
+    pub has_user: bool,
 }
 
 /// The queue of one endpoint.
@@ -170,19 +179,12 @@ pub fn without_default_group(text: &str) -> String {
     phrases.iter().fold(text, |text, phrase| text.replace(phrase, ""))
 }
 
-/// Names a group within a sentence.
-pub fn describe_group(group: &GroupName) -> String {
-    finding::describe_group(&lossy_text(&group.tenant), &lossy_text(&group.group))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_is_no_text_is_shown_all_the_same() {
-        let group = GroupName { tenant: Box::default(), group: (*b"a\xff\n").into() };
-        assert_eq!(describe_group(&group), "group 'a\u{fffd}\\n'");
+    fn a_connection_is_named_without_its_port() {
         let connection = SourceName::Connection(([10, 0, 0, 1], 4711).into(), 3);
         assert_eq!(source_name(&connection), "10.0.0.1", "a port does not stay");
     }

@@ -84,6 +84,21 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, usize> {
     Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text).into())
 }
 
+/// Quotes a name for a shell. Senders choose the names, and operators paste the command.
+pub fn shell_word(name: &str) -> String {
+    if !name.is_empty()
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.,:/+".contains(it))
+    {
+        return name.into();
+    }
+    // In fish a backslash escapes even within single quotes.
+    let quoted = |sign: char| match sign {
+        '\'' | '\\' => format!("'\\{sign}'"),
+        _ => sign.into(),
+    };
+    format!("'{}'", name.chars().map(quoted).collect::<String>())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,6 +8,7 @@ use crate::base::word::split_list;
 use crate::config::faults::Faults;
 use crate::credentials::secret_source::HeaderSource;
 use crate::relabel::rule::Rule;
+use crate::wire::http::credentials::is_credential;
 use crate::wire::http::forward_proxy::ProxyRules;
 use crate::wire::http::loan::{LoanRules, is_secret_parameter};
 use crate::wire::http::rewrite::{AddedHeaders, EndpointPath, Route, TargetMapping};
@@ -53,6 +54,11 @@ pub struct EndpointSetting {
 }
 
 impl EndpointSetting {
+    /// Returns whether the endpoint has a password or a token that no issuer renews.
+    pub fn has_password(&self) -> bool {
+        self.authorization.is_some() || self.headers.iter().any(|it| is_credential(&it.0))
+    }
+
     /// Makes an endpoint with default settings.
     pub fn at(text: &str, url: Url, place: EndpointPath) -> EndpointSetting {
         EndpointSetting {

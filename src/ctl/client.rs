@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use crate::base::text::shell_word;
 use crate::cli::AdminTarget;
 use crate::config::address::{ADMIN_PORT, port_alone};
 use crate::http_client::{Connection, basic_auth, request_head, tls_to};
@@ -29,6 +30,22 @@ pub struct AdminAnswer {
 }
 
 impl AdminTarget<'_> {
+    /// Returns the flags of the login as they were given, each behind a blank.
+    pub fn login_flags(&self) -> String {
+        let (certificate, key) = self.certificate.unzip();
+        let flags = [
+            ("user", self.user),
+            ("password-file", self.password_file),
+            ("ca-file", self.ca_file),
+            ("cert-file", certificate),
+            ("key-file", key),
+        ];
+        flags
+            .iter()
+            .filter_map(|(flag, value)| Some(format!(" --{flag} {}", shell_word((*value)?))))
+            .collect()
+    }
+
     /// Sends one request to the node's admin listener, and returns its response.
     pub fn ask(&self, method: AdminMethod, target: &str) -> io::Result<AdminAnswer> {
         let (is_tls, host_port) = match self.admin.strip_prefix("https://") {

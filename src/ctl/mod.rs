@@ -15,6 +15,7 @@ use crate::admin::state::json_text;
 use crate::base::limits::{LEDGER_TRANSFER_TIMEOUT, MESSAGE_BYTES_MAX, OPERATOR_REQUEST_TIMEOUT};
 use crate::base::text::{plain, shortened};
 use crate::cli::{AdminTarget, Ctl, Status};
+use crate::incidents::finding::Reach;
 use client::{AdminAnswer, AdminMethod};
 
 /// Interval at which the status is polled while an action is in progress.
@@ -36,12 +37,28 @@ pub fn status(options: &Status) -> ExitCode {
 
 fn print_status(node: &AdminTarget<'_>, options: &Status) -> ExitCode {
     node.idle_flags().for_each(print_error);
-    let (status, json) = match fetch_status(node) {
+    let (mut status, json) = match fetch_status(node) {
         Ok(both) => both,
         Err(why) => return fail(&why),
     };
-    let text =
-        if options.json { json_text(&json) } else { table::status_text(&status, options.all) };
+    // These flags have just worked, and need no placeholder.
+    for incident in &mut status.incidents {
+        let admin = match (&incident.node, &incident.ctl) {
+            (None, _) => node.admin.into(),
+            (Some(_), Some(other)) => other.admin.clone(),
+            (Some(_), None) => "ADDRESS".into(),
+        };
+        incident.redirect(Reach { admin, login: node.login_flags() });
+    }
+    if node.admin.starts_with("https://") {
+        let pages = status.cluster.iter_mut().flat_map(|it| &mut it.pages);
+        pages.for_each(|it| it.insert_str(0, "https://"));
+    }
+    let text = if options.json {
+        json_text(&json)
+    } else {
+        table::status_text(&status, options.all, &node.login_flags())
+    };
     print!("{text}");
     let seen = 1 + status.cluster.map_or(0, |it| it.others.len());
     if seen < options.nodes {
@@ -91,7 +108,7 @@ pub fn ctl(options: &Ctl) -> ExitCode {
     }
     let AdminAnswer { status, body } = match node.ask(AdminMethod::Post, &target(options)) {
         Ok(answer) => answer,
-        Err(error) => return fail(&no_answer_message(&options.admin, &error)),
+        Err(error) => return fail(&no_answer_message(node.admin, &error)),
     };
     let answer: Reply = serde_json::from_str(&body).unwrap_or_default();
     match (status, answer.message.as_deref(), answer.error.as_deref()) {
@@ -107,7 +124,7 @@ pub fn ctl(options: &Ctl) -> ExitCode {
             error.lines().for_each(|line| _ = fail(line));
             ExitCode::FAILURE
         }
-        _ => fail(&format!("{} answers {status}: {}", options.admin, body.trim())),
+        _ => fail(&format!("{} answers {status}: {}", node.admin, body.trim())),
     }
 }
 
@@ -117,7 +134,7 @@ fn explain(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
     loop {
         let AdminAnswer { status, body } = match node.ask(AdminMethod::Get, &target(options)) {
             Ok(answer) => answer,
-            Err(error) => return fail(&no_answer_message(&options.admin, &error)),
+            Err(error) => return fail(&no_answer_message(node.admin, &error)),
         };
         let answer: Reply = serde_json::from_str(&body).unwrap_or_default();
         let message = answer.message.as_deref().unwrap_or_default();
@@ -131,7 +148,7 @@ fn explain(options: &Ctl, node: &AdminTarget<'_>) -> ExitCode {
             (200, None) if !answer.searching || options.no_wait => return fail(message),
             (200, None) if has_waited => {}
             (200, None) => print_error(message),
-            _ => return fail(&format!("{} answers {status}: {}", options.admin, body.trim())),
+            _ => return fail(&format!("{} answers {status}: {}", node.admin, body.trim())),
         }
         has_waited = true;
         thread::sleep(STATUS_EVERY);

@@ -8,6 +8,7 @@ use crate::admin::document::{
 };
 use crate::base::text::{counted, plain};
 use crate::base::time::Millis;
+use crate::incidents::finding::Reach;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::tracker::extent;
 
@@ -19,8 +20,8 @@ const LOSSES_SHOWN: usize = 10;
 /// two cells.
 const TIMELINE_SYMBOLS: &str = " .=+?x";
 
-/// Renders the status as the output of `highlander status`.
-pub fn status_text(status: &Status, shows_all: bool) -> String {
+/// Renders the status as the output of `highlander status`. `login` are the flags that it was run with.
+pub fn status_text(status: &Status, shows_all: bool, login: &str) -> String {
     let (mut out, Status { now, cluster, hold, .. }) = (String::new(), status);
     headline(status, &mut out);
     health(&status.health, *now, &mut out);
@@ -33,7 +34,10 @@ pub fn status_text(status: &Status, shows_all: bool) -> String {
     if let Some(Cluster { others, pages, .. }) = cluster {
         let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
         line("\nother nodes: ", &others, &mut out);
-        pages.iter().for_each(|it| line("  its sources: highlander status --admin ", it, &mut out));
+        for page in pages {
+            let reach = Reach { admin: page.clone(), login: login.into() };
+            line("  its sources: highlander status", &reach.flags(), &mut out);
+        }
     }
     let _ =
         writeln!(out, "\nbuffered: {} of {}", bytes(hold.bytes as u64), bytes(hold.limit as u64));
@@ -451,7 +455,8 @@ buffered: 1.0 MiB of 512.0 MiB
         assert_eq!(
             status_text(
                 &serde_json::from_value(document).expect("missing fields have defaults"),
-                false
+                false,
+                ""
             ),
             expected
         );
@@ -463,7 +468,7 @@ buffered: 1.0 MiB of 512.0 MiB
             |(kind, times)| json!({ "kind": kind, "severity": "note", "text": "x", "times": times }),
         );
         let status = json!({ "now": 90_000, "incidents": incidents });
-        let text = status_text(&serde_json::from_value(status).expect("a status"), false);
+        let text = status_text(&serde_json::from_value(status).expect("a status"), false, "");
         let notes = Vec::from_iter(text.lines().filter_map(|it| it.strip_prefix("note: ")));
         assert_eq!(notes, ["x (for 1m30s)", "x (3 times in 1m30s)", "x"]);
     }
@@ -474,7 +479,7 @@ buffered: 1.0 MiB of 512.0 MiB
         status.groups[70] =
             serde_json::from_value(json!({ "group": "sick", "marks": [{ "severity": "wrong" }] }))
                 .expect("a group");
-        let [short, long] = [false, true].map(|all| status_text(&status, all));
+        let [short, long] = [false, true].map(|all| status_text(&status, all, ""));
         assert!(
             short.contains("'sick'") && short.contains("100 groups: 1 with a problem, 99 well"),
             "{short}"

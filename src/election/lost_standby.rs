@@ -9,7 +9,7 @@
 //! and a replica die together, no node reports that replica. The alert `HighlanderNoStandby` covers
 //! that case. If three sources end one after the other, the first is never reported.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::base::limits::STANDBY_REMEMBERED;
@@ -23,11 +23,13 @@ pub struct StandbyTracker {
 }
 
 /// Sources whose loss has left a group without a standby.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LostStandby {
     pub names: Vec<String>,
     /// When the group last had a standby.
     pub since: Millis,
+    /// The last request of each, which stays known after the source is forgotten.
+    pub last_heard: BTreeMap<String, Millis>,
 }
 
 impl StandbyTracker {
@@ -50,7 +52,11 @@ impl StandbyTracker {
             self.names.clear();
         }
         let names: Vec<String> = self.names.difference(&live).map(ToString::to_string).collect();
-        (!names.is_empty()).then_some(LostStandby { names, since: self.last_seen })
+        (!names.is_empty()).then_some(LostStandby {
+            names,
+            since: self.last_seen,
+            ..LostStandby::default()
+        })
     }
 
     /// Returns whether any remembered source is missing from `live`.

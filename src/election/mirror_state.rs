@@ -27,6 +27,8 @@ pub struct MirrorState {
     /// A `MirrorReach`: the nodes that the source's requests reach.
     reach: AtomicU8,
     is_standby: AtomicBool,
+    /// The latest request has come through another node.
+    was_relayed: AtomicBool,
 }
 
 /// Which nodes a source's requests reach, as seen by a follower.
@@ -47,6 +49,19 @@ impl MirrorState {
         if self.heard_directly().is_none_or(|last| now.since(last) >= TICK_100MS) {
             self.heard_directly.store(now.0, Ordering::Relaxed);
         }
+        if self.was_relayed() {
+            self.was_relayed.store(false, Ordering::Relaxed);
+        }
+    }
+
+    pub fn on_relayed_request(&self) {
+        if !self.was_relayed() {
+            self.was_relayed.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub fn was_relayed(&self) -> bool {
+        self.was_relayed.load(Ordering::Relaxed)
     }
 
     /// Returns when the source last sent a request that no other node had relayed.

@@ -15,6 +15,15 @@ pub struct ReplicaNote {
     pub is_fault: bool,
 }
 
+/// The part in which two request targets differ. Values are omitted, because they may be secrets.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Difference {
+    Path,
+    /// A parameter that is known to choose a database.
+    Database(String),
+    Parameter(String),
+}
+
 impl ReplicaNote {
     fn fault(text: String, remedy: impl Into<String>) -> ReplicaNote {
         ReplicaNote { text, remedy: remedy.into(), is_fault: true }

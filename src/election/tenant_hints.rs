@@ -30,6 +30,7 @@ use crate::base::limits::{
     CREDENTIAL_CHANGE_GRACE, CREDENTIAL_SETTLED_AFTER, TOKEN_ROTATION_REMEMBERED,
 };
 use crate::base::time::Millis;
+use crate::election::replica_notes::Difference;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::wire::http::credentials::{CREDENTIAL_HEADERS, Fingerprint, Fingerprints};
 use crate::wire::http::head::{query_pairs, target_path};
@@ -72,6 +73,11 @@ impl CredentialLog {
             }
         };
         self.0.store(Arc::new(Some(next)));
+    }
+
+    /// Returns the kind and the owner of the source's latest `Authorization`.
+    pub fn authorization(&self) -> Fingerprint {
+        self.0.load().map_or(Fingerprint::Absent, |[authorization, ..]| authorization.current)
     }
 
     /// Lists the headers in which the credentials of two sources differ.
@@ -151,15 +157,6 @@ pub struct Destination {
     last_used_at: Millis,
 }
 
-/// The part in which two request targets differ. Values are omitted, because they may be secrets.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Difference {
-    Path,
-    /// A parameter that is known to choose a database.
-    Database(String),
-    Parameter(String),
-}
-
 impl DestinationLog {
     #[inline]
     pub fn on_request(&self, target: &[u8], now: Millis) {
@@ -177,6 +174,15 @@ impl DestinationLog {
             all.truncate(DESTINATIONS_MAX - 1);
             all.insert(0, Destination { target, first, last_used_at: now });
         });
+    }
+
+    /// Lists the parts in which this source's recent targets differ from another source's latest.
+    pub fn differences(&self, other: &DestinationLog, now: Millis) -> Vec<Difference> {
+        let is_recent = |it: &&Destination| now.since(it.last_used_at) < DESTINATION_RETENTION;
+        let (own, others) = (self.0.load(), other.0.load());
+        let Some(latest) = others.iter().find(is_recent) else { return Vec::new() };
+        let others = own.iter().filter(is_recent).filter(|it| it.target != latest.target);
+        others.flat_map(|it| latest.differences(it)).collect()
     }
 
     pub fn recent(&self, now: Millis) -> Vec<Destination> {

@@ -2,7 +2,9 @@
 
 use std::cmp::Ordering;
 
-use crate::base::text::compare_names;
+use serde::{Deserialize, Serialize};
+
+use crate::base::text::{compare_names, shell_word};
 use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::kind::{Kind, Severity};
 
@@ -20,6 +22,8 @@ pub struct Key {
     pub name: String,
     /// Tells apart several incidents of one kind and thing.
     pub aspect: String,
+    /// The class of its cause, if the kind has several. Another cause is another incident.
+    pub cause: &'static str,
 }
 
 impl Ord for Key {
@@ -35,6 +39,7 @@ impl Ord for Key {
         (self.kind.cmp(&other.kind).then_with(by_group))
             .then_with(|| compare(&self.name, &other.name))
             .then_with(|| compare(&self.aspect, &other.aspect))
+            .then_with(|| self.cause.cmp(other.cause))
     }
 }
 
@@ -54,6 +59,11 @@ pub enum Timing {
     Event { at: UnixMillis },
 }
 
+impl Timing {
+    /// The finding keeps an open incident open, and begins none.
+    pub const ONLY_IF_OPEN: Timing = Timing::Suspicion { after: Millis::NEVER };
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub key: Key,
@@ -66,9 +76,34 @@ pub struct Finding {
     pub remedy: String,
     /// A command line that `remedy` leads up to.
     pub command: Option<String>,
+    /// The node that `command` names, with its last flags.
+    pub reach: Option<Reach>,
     pub timing: Timing,
     /// When it began, if that is known better than by the first look.
     pub since: Option<UnixMillis>,
+    /// Names the problem that this finding shares with its cause or its effects.
+    pub problem: Option<String>,
+    /// A storage's outage can make healthy senders look like this.
+    pub may_follow_from_outage: bool,
+    /// It keeps none of the promoted source's data from the storage.
+    pub is_of_standbys: bool,
+}
+
+/// The way in which `ctl` reaches a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Reach {
+    /// The value of `--admin`.
+    pub admin: String,
+    /// The flags of the login, each behind a blank.
+    pub login: String,
+}
+
+impl Reach {
+    /// Returns the end of a command line.
+    pub fn flags(&self) -> String {
+        format!(" --admin {}{}", shell_word(&self.admin), self.login)
+    }
 }
 
 impl Kind {
@@ -76,7 +111,13 @@ impl Kind {
     pub fn found(self, text: impl Into<String>) -> Finding {
         let wording = self.wording();
         Finding {
-            key: Key { kind: self, group: None, name: String::new(), aspect: String::new() },
+            key: Key {
+                kind: self,
+                group: None,
+                name: String::new(),
+                aspect: String::new(),
+                cause: "",
+            },
             severity: Severity::Wrong,
             subject: wording.subject.into(),
             predicate: wording.predicate,
@@ -85,6 +126,10 @@ impl Kind {
             command: None,
             timing: Timing::State { grace: Millis(0) },
             since: None,
+            reach: None,
+            problem: None,
+            may_follow_from_outage: false,
+            is_of_standbys: false,
         }
     }
 }
@@ -108,6 +153,19 @@ impl Finding {
 
     pub fn remedy(self, remedy: impl Into<String>) -> Finding {
         Finding { remedy: remedy.into(), ..self }
+    }
+
+    pub fn command(self, command: impl Into<String>) -> Finding {
+        Finding { command: Some(command.into()), ..self }
+    }
+
+    pub fn part_of(self, problem: impl Into<String>) -> Finding {
+        Finding { problem: Some(problem.into()), ..self }
+    }
+
+    /// Marks a finding that must not begin while a storage is down.
+    pub fn unless_outage(self) -> Finding {
+        Finding { may_follow_from_outage: true, ..self }
     }
 
     pub fn happened(self, at: UnixMillis) -> Finding {

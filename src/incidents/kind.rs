@@ -101,7 +101,7 @@ kinds! {
     NoCopies: "no_copies", "copying to another node" "is failing",
         "Check that the nodes can reach each other's data port.";
     ConfigRefused: "config_refused", "the new configuration" "is invalid",
-        "Correct the file, then run: highlander ctl reload";
+        "Correct the file, then send SIGHUP.";
     LoginFailed: "login_failed", "a sender" "is using a wrong password",
         "Give that sender a password that is listed in --web-config.";
     FlappingSeat: "restless_seat", "the promoted replica" "is changing again and again",

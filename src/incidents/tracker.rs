@@ -67,7 +67,10 @@ impl Tracker {
                 continue;
             }
             let known = before.remove(&finding.key).or_else(|| self.reopen(&finding.key, at));
-            let mut incident = known.unwrap_or_else(|| Incident::new(finding.clone(), at));
+            let mut incident = known.unwrap_or_else(|| {
+                let earlier = before.values().chain(&self.ended);
+                Incident::new(finding.clone(), end_of_other_cause(&finding.key, earlier), at)
+            });
             incident.on_found(finding, at, now);
             news.extend(incident.news(now));
             self.open.insert(incident.finding.key.clone(), incident);
@@ -118,8 +121,8 @@ impl Tracker {
 }
 
 impl Incident {
-    fn new(finding: Finding, at: UnixMillis) -> Incident {
-        let start = finding.since.map_or(at, |since| since.min(at));
+    fn new(finding: Finding, earliest: Option<UnixMillis>, at: UnixMillis) -> Incident {
+        let start = finding.since.max(finding.since.and(earliest)).map_or(at, |it| it.min(at));
         Incident { finding, start, end: None, last: at, times: 1, pause: None, told: None }
     }
 
@@ -196,6 +199,18 @@ impl Incident {
         };
         format!("resolved: {}{extent}", self.finding.past_title())
     }
+}
+
+/// Returns when the same thing was last unwell for another cause. A request may have waited through both.
+fn end_of_other_cause<'i>(
+    key: &Key,
+    earlier: impl Iterator<Item = &'i Incident>,
+) -> Option<UnixMillis> {
+    (!key.cause.is_empty()).then_some(())?;
+    let is_other = |Key { kind, name, aspect, cause, .. }: &Key| {
+        (*kind, name, aspect) == (key.kind, &key.name, &key.aspect) && *cause != key.cause
+    };
+    earlier.filter(|it| is_other(&it.finding.key)).map(|it| it.last).max()
 }
 
 /// Says how long an incident has lasted. One that has begun several times was not there throughout.

@@ -1,6 +1,7 @@
 //! Makes the headline from the open incidents. Nothing else decides it.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use crate::incidents::kind::{Kind, Severity};
 
@@ -11,6 +12,8 @@ pub struct Open<'o> {
     pub kind: Option<Kind>,
     pub severity: Severity,
     pub title: &'o str,
+    /// Incidents with the same problem count once.
+    pub problem: Option<&'o str>,
 }
 
 /// Chooses the words for a node without a fault.
@@ -36,7 +39,9 @@ pub fn verdict(open: &[Open<'_>], past: Past) -> (Severity, String) {
         };
         return (Severity::Well, text.into());
     };
-    let text = match open.iter().filter(|it| it.severity > Severity::Note).count() {
+    let (faults, mut seen) =
+        (open.iter().filter(|it| it.severity > Severity::Note), BTreeSet::new());
+    let text = match faults.filter(|it| it.problem.is_none_or(|it| seen.insert(it))).count() {
         0 | 1 => worst.title.into(),
         2 => format!("{} (and 1 more problem)", worst.title),
         all => format!("{} (and {} more problems)", worst.title, all - 1),
@@ -49,7 +54,7 @@ mod tests {
     use super::*;
 
     fn open(kind: Kind, severity: Severity) -> Open<'static> {
-        Open { kind: Some(kind), severity, title: kind.name() }
+        Open { kind: Some(kind), severity, title: kind.name(), problem: None }
     }
 
     #[test]

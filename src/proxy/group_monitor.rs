@@ -9,7 +9,7 @@ use crate::election::clock_offset::ClockOffset;
 use crate::election::expiry::{Expiry, PauseHistory, Presence};
 use crate::election::group_state::{GroupRegistry, GroupState, Naming};
 use crate::election::group_view::{Cause, GroupView, NodeRole};
-use crate::election::lost_standby::StandbyTracker;
+use crate::election::lost_standby::{LostStandby, StandbyTracker};
 use crate::election::promotion::{Candidate, GroupSnapshot, WantedSource};
 use crate::election::seat_history::{Promotion, SeatHistory};
 use crate::election::source::{Certainty, SourceId};
@@ -239,7 +239,21 @@ impl GroupMonitor {
                 self.standby_tracker.forget(&moved);
             }
         }
-        group.set_lost_standby(self.standby_tracker.on_tick(live, known, now));
+        let mut lost = self.standby_tracker.on_tick(live, known, now);
+        if let Some(LostStandby { names, last_heard, .. }) = &mut lost {
+            last_heard.extend(group.lost_standby().iter().flat_map(|it| it.last_heard.clone()));
+            last_heard.retain(|name, _| names.contains(name));
+            for source in &group.sources().all {
+                let (name, heard) =
+                    (source.name_without_port.to_string(), source.presence().last_heard);
+                if names.contains(&name)
+                    && heard > last_heard.get(&name).copied().unwrap_or_default()
+                {
+                    last_heard.insert(name, heard);
+                }
+            }
+        }
+        group.set_lost_standby(lost);
     }
 
     /// Publishes how long each source may be silent before it counts as lost, on this node and on

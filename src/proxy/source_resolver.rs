@@ -350,8 +350,10 @@ impl SourceResolver {
                 .parameter_error
                 .note(now, || format!("in the URL of source '{name}', {slip}"));
         }
-        if !self.is_relayed() && self.is_mirror() {
-            source.mirror.on_direct_request(now);
+        match (self.is_mirror(), self.is_relayed()) {
+            (true, false) => source.mirror.on_direct_request(now),
+            (true, true) => source.mirror.on_relayed_request(),
+            (false, _) => {}
         }
         if payload == Payload::RemoteWrite {
             source.set_agent(self.sender.is_agent());

@@ -34,7 +34,8 @@ pub struct ClusterSetup {
     /// This node exchanges journal copies with other nodes (`--cluster-copies`).
     has_copies: bool,
     first_settle_max: Millis,
-    admin: Option<SocketAddr>,
+    /// The admin listener, if the other nodes can reach it.
+    pub admin: Option<SocketAddr>,
 }
 
 /// Binds the gossip socket, and starts the etcd thread if one is configured. Returns `None` without

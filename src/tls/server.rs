@@ -52,6 +52,10 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
+    pub fn requires_certificate(&self) -> bool {
+        self.client_auth == ClientAuth::Required
+    }
+
     /// Returns whether a connection that was accepted under the settings `before` may stay open:
     /// `client_auth` is unchanged, and the certificate is still valid. Under a different
     /// `client_auth`, the same client would be identified as another source when it reconnects.

@@ -1,7 +1,6 @@
 //! Endpoints as senders see them: their settings, what their responses have shown so far, and the
 //! context for a request to them.
 
-use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -31,6 +30,7 @@ use crate::upstream::known_sources::KnownSources;
 use crate::upstream::redirect_servers::Redirects;
 use crate::upstream::relabelling::Relabelling;
 use crate::upstream::version_support::VersionSupport;
+pub use crate::upstream::waiting::{Waiting, WaitingPlace, waiting_by_source};
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::head::Head;
 use crate::wire::http::loan::{Loan, LoanRules};
@@ -203,46 +203,6 @@ impl UnsupportedFormat {
     pub fn end(&self) {
         self.until.fetch_min(1, Ordering::Relaxed);
     }
-}
-
-/// Requests of one source that an endpoint has not accepted, and that wait in one place for a
-/// retry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
-    pub place: WaitingPlace,
-    pub source: SourceKey,
-    pub requests: u64,
-    /// Time of the first failed attempt. For requests that are set aside, the arrival of the
-    /// oldest.
-    pub since: UnixMillis,
-    /// The last attempt's error message, such as "answers 503: no ingester".
-    pub message: String,
-}
-
-/// Where a request that an endpoint has not accepted waits for its retry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WaitingPlace {
-    /// The source has got a 5xx, and keeps the request.
-    Source,
-    /// The request was held, and the ledger sends it.
-    Hold,
-    /// The request is at the front of a queue.
-    Queue,
-    /// The endpoint denies the source, whose requests were moved out of the queue's way.
-    SetAside,
-}
-
-/// Adds up the requests of each source and place.
-pub fn waiting_by_source(all: impl Iterator<Item = Waiting>) -> Vec<Waiting> {
-    let mut sums = BTreeMap::<_, Waiting>::new();
-    for one in all {
-        let add = |sum: &mut Waiting| {
-            sum.requests += one.requests;
-            sum.since = sum.since.min(one.since);
-        };
-        sums.entry((one.place, one.source)).and_modify(add).or_insert(one);
-    }
-    sums.into_values().collect()
 }
 
 /// Requests that wait for an endpoint without a queue. A retry is recognised by its body's digest.

@@ -730,6 +730,7 @@ pub fn error_message(conn: &UpstreamConn, answer: &AnswerHead) -> String {
     match WriteAnswer::of(status, &text).meaning {
         // The sender sees a success, so the log is the only place for the explanation.
         it @ Meaning::NotElected => format!("answers {status}: {text} ({})", it.remedy()),
+        _ if text.is_empty() => format!("answers {status}"),
         _ => format!("answers {status}: {text}"),
     }
 }

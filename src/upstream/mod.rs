@@ -33,3 +33,4 @@ pub mod redirect_servers;
 pub mod relabelling;
 mod renewal;
 pub mod version_support;
+pub mod waiting;

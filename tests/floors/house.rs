@@ -11,7 +11,7 @@ use crate::rings::{Graph, rings};
 use crate::text::{Token, tokens};
 
 /// Modules at the crate's root, lowest first: a capability imports those before it and itself.
-const ORDER: [&str; 27] = [
+const ORDER: [&str; 28] = [
     "base",
     "wire",
     "relabel",
@@ -29,6 +29,7 @@ const ORDER: [&str; 27] = [
     "journal",
     "cluster",
     "proxy",
+    "diagnosis",
     "admin",
     "cli",
     "config",
@@ -45,15 +46,18 @@ const ORDER: [&str; 27] = [
 const ROOF: &str = "cli";
 
 /// Capabilities without any I/O.
-const PURE: [&str; 3] = ["base", "wire", "relabel"];
+const PURE: [&str; 4] = ["base", "wire", "relabel", "diagnosis"];
 
 /// Pure files in a capability that has no `io` folder.
-const PURE_FILES: [&str; 5] = [
+const PURE_FILES: [&str; 8] = [
+    "incidents/assumption.rs",
+    "incidents/loss.rs",
     "incidents/finding.rs",
     "incidents/kind.rs",
     "incidents/tracker.rs",
     "incidents/verdict.rs",
     "upstream/outcome.rs",
+    "upstream/waiting.rs",
 ];
 
 /// Files whose job is state that threads share. They may name no socket, file, thread or clock.

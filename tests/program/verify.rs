@@ -2,12 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use highlander::verify::selector::Selector;
 use highlander::verify::series::Labels;
 use highlander::wire::http::form;
 use serde_json::{Value, json};
 
+use crate::proxy::admin::{admin, get, with_admin_and};
+use crate::proxy::offers::run_in_shell;
+use crate::proxy::storage::{request, scrape};
 use crate::support::{Endpoint, Folder, Got, temp_file};
 
 const BEGIN: i64 = 1_700_000_000;
@@ -48,19 +52,18 @@ impl Server {
     }
 
     fn start(self) -> Endpoint {
-        Endpoint::start(move |got| {
-            let (status, body) = match self.data(got) {
-                Ok(data) => {
-                    (200, json!({ "status": "success", "data": data, "warnings": self.warnings }))
-                }
-                Err((status, error)) => (status, json!({ "error": error })),
-            };
-            format!(
-                "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}",
-                body.to_string().len()
-            )
+        Endpoint::start(move |got| self.answer(got))
+    }
+
+    fn answer(&self, got: &Got) -> Vec<u8> {
+        let (status, body) = match self.data(got) {
+            Ok(data) => {
+                (200, json!({ "status": "success", "data": data, "warnings": self.warnings }))
+            }
+            Err((status, error)) => (status, json!({ "error": error })),
+        };
+        format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.to_string().len())
             .into_bytes()
-        })
     }
 
     fn data(&self, got: &Got) -> Result<Value, (u16, &str)> {
@@ -518,4 +521,59 @@ fn a_label_that_thanos_turns_into_the_tenant_is_named_by_a_flag() {
     let (_, out, error) = verify(&storage, &replica, &["--split-tenant-label", "team", "--json"]);
     let result: Value = serde_json::from_str(&out).expect(&error);
     assert_eq!((&result["missing"]["count"], &result["foreign"]["count"]), (&json!(1), &json!(0)));
+}
+
+#[test]
+fn the_offered_repair_has_the_storages_password_wherever_the_node_takes_it_from() {
+    const LOGIN: &str = "Authorization: Basic YW5uOnNlY3JldA==\r\n";
+    let (now, hole) = (|| highlander::runtime::clock::unix_now().0, BEGIN / 15 * 15 + 600);
+    let up = || [up_with(&[("instance", "a")])];
+    let (replica, password) = (Server::of(up()).start(), temp_file("secret"));
+    let password_file = password.display().to_string();
+    for (has_file, has_own_login) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (server, writes) = (Server { hole, ..Server::of(up()) }, AtomicU32::new(0));
+        let storage = Endpoint::start(move |got| {
+            let status = match (got.head.contains(LOGIN), got.head.contains(" /api/v1/write")) {
+                (true, false) => return server.answer(got),
+                (true, true) if writes.fetch_add(1, Ordering::SeqCst) == 0 => 413,
+                (true, true) => 204,
+                (false, _) => 401,
+            };
+            format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n").into_bytes()
+        });
+        let login =
+            if has_own_login { ", basic_auth: {username: ann, password: secret}" } else { "" };
+        let file = temp_file(&format!(
+            "remote_write: [{{url: 'http://{}/api/v1/write'{login}}}]",
+            storage.address
+        ));
+        let proxy = with_admin_and(&storage, |cli| match (has_file, has_own_login) {
+            (true, _) => (cli.remote, cli.config) = (None, Some(file.display().to_string())),
+            (false, true) => {
+                (cli.remote_user, cli.remote_password_file) =
+                    (Some("ann".into()), Some(password_file.clone()))
+            }
+            (false, false) => {}
+        });
+        let lines = if has_own_login { "" } else { LOGIN };
+        let push = request("a", 1, lines, &scrape(&["up"], now()));
+        assert_eq!(proxy.connect().ask(&push).status, 413);
+        let status: Value =
+            serde_json::from_slice(&get(&mut admin(&proxy), "/status").body).expect("JSON");
+        let line = status["losses"][0]["repair"].as_str().expect("it is offered");
+        // The loss is too recent to be repaired, so the command gets the time of an older hole.
+        let flags = line.splitn(7, ' ').last().unwrap_or_default();
+        let line = format!("highlander repair --from {BEGIN} --to {} {flags}", BEGIN + 1200);
+        let line = (line.replace("NAME", "ann").replace("FILE", &password_file))
+            .replace("--storage URL", &format!("--storage http://{}/prometheus", storage.address))
+            .replacen(
+                "--replica URL",
+                &format!("--replica http://{}/prometheus", replica.address),
+                1,
+            )
+            .replace(" --replica URL", "");
+        let (output, got) = (run_in_shell(&line), storage.got());
+        let writes = got.iter().filter(|it| it.head.contains(" /api/v1/write")).count();
+        assert!(writes > 1 && got.iter().all(|it| it.head.contains(LOGIN)), "{line}: {output:?}");
+    }
 }

@@ -53,7 +53,10 @@ impl MirrorWatch {
             for source in &seat.sources().all {
                 let Some(heard) = source.mirror.heard_directly() else { continue };
                 let key = source_key(name, &source.name);
-                heard_here.extend((leader == Some(member.me())).then(|| (key, now.since(heard))));
+                // A source sends nothing while it waits for a storage that hangs.
+                let is_waiting = source.presence().in_flight && !source.mirror.was_relayed();
+                let silence = if is_waiting { Millis(0) } else { now.since(heard) };
+                heard_here.extend((leader == Some(member.me())).then_some((key, silence)));
                 source.mirror.set_standby(is_standby(&source.name, promoted, &seats));
                 let since = other.and_then(|leader| {
                     let there = self.heard_elsewhere.get(&(leader, key));

@@ -87,7 +87,8 @@ impl IssuerClient {
         let text = String::from_utf8_lossy(&body).split_whitespace().collect::<Vec<_>>().join(" ");
         Err(fault(
             Some(status),
-            &format!("answers {status}: {}", plain(&shortened(&text, MESSAGE_BYTES_MAX))),
+            format!("answers {status}: {}", plain(&shortened(&text, MESSAGE_BYTES_MAX)))
+                .trim_end_matches([':', ' ']),
         ))
     }
 

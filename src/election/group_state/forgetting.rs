@@ -152,7 +152,7 @@ impl GroupRegistry {
     pub fn on_missed(&self, name: GroupName, since: Millis) {
         self.add_lost(LostGroup {
             name,
-            sources: Arc::new(LostStandby { names: Vec::new(), since }),
+            sources: Arc::new(LostStandby { since, ..LostStandby::default() }),
         });
     }
 

@@ -41,7 +41,7 @@ use crate::ledger::io::alerts::Alerts;
 use crate::ledger::io::body_reader::{GeneratedStaleMarkers, OutgoingContent, OwnedSelection};
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::exemplars::Exemplars;
-use crate::ledger::io::handovers::{HandoverUnderWay, Handovers};
+use crate::ledger::io::handovers::Handovers;
 use crate::ledger::io::jobs::{Jobs, Named};
 use crate::ledger::io::memory::MemoryUse;
 use crate::ledger::io::placement::Placement;
@@ -50,6 +50,7 @@ use crate::ledger::reports::largest_targets::LargestTargets;
 use crate::ledger::reports::missed::Missed;
 use crate::ledger::reports::refused::RefusedSamples;
 use crate::ledger::reports::silent_seats::{SilentSeat, SilentSeats};
+pub use crate::ledger::reports::status::LedgerStatus;
 use crate::ledger::reports::survey::{FilledScrapes, SourceSurvey};
 use crate::ledger::reports::timeline::Timeline;
 use crate::ledger::reports::undelivered::Undelivered;
@@ -57,7 +58,7 @@ use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::ledger::shard_series::ShardSeries;
 use crate::ledger::state::clocks::Clocks;
 use crate::ledger::state::counts::{GroupCounts, SampleCounts};
-use crate::ledger::state::flow::{EndpointHealth, PromotedFlow};
+use crate::ledger::state::flow::PromotedFlow;
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::label_watch::{LabelWatch, WatchContext};
 use crate::ledger::state::sources::Slot;
@@ -82,37 +83,6 @@ pub struct PublishedLedgerState {
     /// Label values that count as equal, because they only distinguish replicas.
     pub aliases: ArcSwap<Vec<Alias>>,
     pub status: ArcSwap<LedgerStatus>,
-}
-
-/// A snapshot of a ledger's size, counts and reports, for the status page and the metrics.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LedgerStatus {
-    pub series: usize,
-    /// Memory used to track what is stored.
-    pub table_bytes: usize,
-    pub held_bytes: usize,
-    /// Set while the group is led here, and has no room for more series.
-    pub largest_targets: Option<Vec<String>>,
-    /// Arrival of the oldest held request.
-    pub held_since: Option<Millis>,
-    /// Since when requests have been parsed and tracked. `None`: they are forwarded unread.
-    pub parses_bodies_since: Option<Millis>,
-    pub counts: BTreeMap<SourceId, SampleCounts>,
-    /// Series and target counts of each live source. Empty unless this node leads the group and
-    /// parses its requests.
-    pub survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
-    pub totals: GroupCounts,
-    /// The scrapes that standbys have filled in.
-    pub filled: Arc<FilledScrapes>,
-    /// What each source did during the last hour.
-    pub timeline: Arc<Timeline>,
-    pub handovers: Vec<HandoverUnderWay>,
-    pub endpoint_health: EndpointHealth,
-    /// The promoted sources whose data is delayed.
-    pub flows: Vec<PromotedFlow>,
-    pub refused: Arc<BTreeMap<SourceId, RefusedSamples>>,
-    /// The seats whose targets nobody sends.
-    pub silent_seats: Vec<SilentSeat>,
 }
 
 impl LedgerStatus {
@@ -398,6 +368,8 @@ pub struct LedgerDriver {
     is_stopping: bool,
     /// The number of [`Outgoing`] requests that await a response.
     unanswered: usize,
+    /// The first tick since the last response at which a request was in flight.
+    awaits_answer_since: Option<Millis>,
     transfers: Transfers,
 }
 
@@ -412,6 +384,8 @@ struct Schedule {
     last_change: (u64, Millis),
     /// The number of reviews since then.
     reviews: usize,
+    /// The current tick has come before it was due.
+    is_early: bool,
 }
 
 impl LedgerDriver {
@@ -463,6 +437,7 @@ impl LedgerDriver {
             is_ranking_confirmed: false,
             is_stopping: false,
             unanswered: 0,
+            awaits_answer_since: None,
             transfers: Transfers::default(),
         }
     }
@@ -820,6 +795,7 @@ impl LedgerDriver {
     pub fn on_answer(&mut self, outgoing: Outgoing, answer: Answer, at: Moment) {
         self.on_input();
         self.unanswered -= 1;
+        self.awaits_answer_since = None;
         if answer == Answer::Rejected
             && matches!(outgoing.ticket, Ticket::Forwarded(_))
             && outgoing.content == OutgoingContent::Whole

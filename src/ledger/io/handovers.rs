@@ -13,18 +13,9 @@ use crate::election::source::{GroupId, GroupName, SourceId};
 use crate::ledger::group_ledger::{Answer, GroupLedger};
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::history::{HandoverCost, HandoverRecord};
+use crate::ledger::reports::status::HandoverUnderWay;
 use crate::ledger::state::held::RequestId;
 use crate::runtime::metrics::{Counter, Counters};
-
-/// A hand-over in progress.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HandoverUnderWay {
-    pub seat: GroupId,
-    /// Names of the old and the new source. Copied, because both may be forgotten before the end.
-    pub from: String,
-    pub to: String,
-    pub began: Millis,
-}
 
 /// A hand-over in progress, with the starting values from which its cost is computed.
 #[derive(Debug)]
@@ -39,6 +30,8 @@ struct TrackedHandover {
     /// The new source's count of covered samples when the hand-over started.
     covered_before: u64,
     cost: HandoverCost,
+    /// It will not finish here, and is logged at the next tick with its cost so far.
+    is_cut_short: bool,
 }
 
 /// Tracks a group's hand-overs in progress, to log and count each when it ends.
@@ -72,9 +65,9 @@ impl Handovers {
             };
             let has_common_series =
                 from.zip(to).and_then(|(from, to)| have_common_series(from, to));
-            // No hand-over finishes while an endpoint is down, so keep only the latest for each
-            // seat.
-            self.watched.retain(|it| it.under_way.seat != seat.id || !ledger.is_failing());
+            // No hand-over finishes while an endpoint is down, so the next one of its seat ends it.
+            let earlier = self.watched.iter_mut().filter(|it| it.under_way.seat == seat.id);
+            earlier.for_each(|it| it.is_cut_short |= ledger.is_failing());
             self.watched.push(TrackedHandover {
                 under_way: HandoverUnderWay {
                     seat: seat.id,
@@ -88,6 +81,7 @@ impl Handovers {
                 stored_before: ledger.newest_stored(),
                 covered_before: covered(ledger, to),
                 cost: HandoverCost { has_common_series, ..HandoverCost::default() },
+                is_cut_short: false,
             });
         }
     }
@@ -118,7 +112,9 @@ impl Handovers {
         at: Moment,
     ) {
         self.watched.iter_mut().for_each(|it| it.cost.peak_bytes = it.cost.peak_bytes.max(bytes));
-        for watched in self.watched.extract_if(.., |it| is_done(it.last_held_request)) {
+        for watched in
+            self.watched.extract_if(.., |it| it.is_cut_short || is_done(it.last_held_request))
+        {
             let TrackedHandover { under_way, group, handover, mut cost, .. } = watched;
             let ends = watched.stored_before.zip(ledger.newest_stored());
             cost.bridged = Millis(ends.map_or(0, |(before, after)| after.0.abs_diff(before.0)));
@@ -133,9 +129,9 @@ impl Handovers {
         }
     }
 
-    /// Drops all hand-overs: another node leads now, and tracks its own.
+    /// Ends all hand-overs: another node leads now, and tracks its own.
     pub fn on_lead_lost(&mut self) {
-        self.watched.clear();
+        self.watched.iter_mut().for_each(|it| it.is_cut_short = true);
     }
 
     pub fn is_idle(&self) -> bool {

@@ -6,6 +6,7 @@ pub mod missed;
 pub mod refused;
 pub mod shared_name;
 pub mod silent_seats;
+pub mod status;
 pub mod survey;
 pub mod timeline;
 pub mod undelivered;

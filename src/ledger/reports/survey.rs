@@ -24,6 +24,8 @@ const COUNT_STEPS: usize = 30;
 const COUNTED_AT_ONCE_MIN: usize = 1024;
 /// Fills in this many of the last 16 minutes indicate a recurring problem.
 const FILLED_MINUTES_MIN: u32 = 3;
+/// If one scrape in 100 fails by chance, no target of 10 000 has fills in so many of those minutes for days.
+const FILLED_MINUTES_BEYOND_CHANCE: u32 = 8;
 
 /// The numbers of series and targets of one live source, and its targets with problems.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,6 +69,8 @@ pub enum TargetProblem {
 pub struct ProblemTarget {
     /// The way in which the source misses the target.
     pub lack: TargetProblem,
+    /// Scrapes that fail at random do this to some target of a large pair every hour.
+    pub may_be_chance: bool,
     pub since: i64,
     /// `None` until the target's next `up` has come.
     pub name: Option<Arc<str>>,
@@ -222,13 +226,13 @@ fn find_target_problem(
     let since = other.first.max(own.back_since?).max(last.unwrap_or(i64::MIN));
     let failed = log.map(|it| it.newest()).filter(|it| it.1 == Kind::Down).map(|it| it.0);
     let second = since + interval_ms / 2;
+    // A target that crashes fails for the replica too, a moment earlier or later. Only the fills since then count.
+    let steady_minutes = ((other.last - other.first) / 60_000).clamp(0, 16);
+    let filled_minutes =
+        target.fills.map_or(0, |it| (u32::from(it.minutes) % (1 << steady_minutes)).count_ones());
     let often = target.fills.filter(|it| {
         let is_lasting = it.minutes.trailing_zeros() < FILLED_MINUTES_MIN;
-        // A target that crashes fails for the replica too, a moment earlier or later. Only the fills since then count.
-        let steady_minutes = ((other.last - other.first) / 60_000).clamp(0, 16);
-        it.lacked_by == source
-            && (u32::from(it.minutes) % (1 << steady_minutes)).count_ones() >= FILLED_MINUTES_MIN
-            && is_lasting
+        it.lacked_by == source && filled_minutes >= FILLED_MINUTES_MIN && is_lasting
     });
     // The target may just have ended, unless the replica has reached it after this source's second miss.
     let is_alive = other.last >= since + interval_ms;
@@ -241,8 +245,14 @@ fn find_target_problem(
         }
         _ => (TargetProblem::Unsteady, often?.since),
     };
+    let may_be_chance = match lack {
+        TargetProblem::Unreachable => failed < Some(second + interval_ms),
+        TargetProblem::Absent => false,
+        TargetProblem::Unsteady => filled_minutes < FILLED_MINUTES_BEYOND_CHANCE,
+    };
     Some(ProblemTarget {
         lack,
+        may_be_chance,
         since,
         name: target.name.clone(),
         healthy_source: sources[healthy_source].id,

@@ -23,8 +23,16 @@ pub enum EndpointHealth {
     Well,
     /// They refuse some acknowledged samples, and accept others.
     RefusesSome,
+    /// They have answered nothing for a while, and no request has timed out yet.
+    Hangs,
     /// They have accepted nothing since they began to fail.
     Down,
+}
+
+impl EndpointHealth {
+    pub fn is_outage(self) -> bool {
+        matches!(self, EndpointHealth::Hangs | EndpointHealth::Down)
+    }
 }
 
 /// Why the ledger refuses the promoted source.

@@ -79,7 +79,7 @@ fn prepare(flags: &Verify, repair: Option<&Repair>) -> Result<(Job, RemoteServer
             job.replica_labels = names.map(|it| String::from_utf8_lossy(it).into_owned()).collect();
         }
         let (endpoint, for_writes) =
-            (&config.endpoints[0], share_tenant(flags, &config, &mut access.headers)?);
+            (&config.endpoints[0], share_tenant(flags, &config, &url, &mut access.headers)?);
         let of_endpoint = endpoint.headers.iter().map(|it| it.1.value().0);
         job.storage.header_values =
             for_writes.iter().map(|it| it.1.clone()).chain(of_endpoint).collect();
@@ -252,19 +252,26 @@ fn config_of(flags: &Verify, repair: Option<&Repair>) -> Result<Option<Config>, 
 }
 
 /// Gives the queries the endpoint's tenant, and returns the queries' headers that go with writes.
-/// An endpoint of a configuration may be on another host, so it gets no others than the tenant's.
+/// An endpoint of a configuration may be on another host, so it gets only the tenant's. On the same
+/// host it gets the login too, unless it has its own: its senders then bring one.
 fn share_tenant(
     flags: &Verify,
     config: &Config,
+    storage: &Url,
     for_queries: &mut Headers,
 ) -> Result<Headers, String> {
     let is_tenant = |name: &str| config.recognition.tenant_headers.may_contain(name);
+    let endpoint = &config.endpoints[0];
+    let takes_login = (&endpoint.host, endpoint.tls.is_some())
+        == (&storage.host, storage.scheme == Scheme::Https)
+        && !endpoint.has_password()
+        && endpoint.issuer.is_none();
+    let is_login = |name: &str| takes_login && name.eq_ignore_ascii_case("authorization");
     let for_writes = for_queries
         .iter()
-        .filter(|it| flags.config.is_none() || is_tenant(&it.0))
+        .filter(|it| flags.config.is_none() || is_tenant(&it.0) || is_login(&it.0))
         .cloned()
         .collect();
-    let endpoint = &config.endpoints[0];
     for (name, value) in endpoint.headers.iter().filter(|it| is_tenant(&it.0)) {
         match for_queries.iter().find(|it| it.0.eq_ignore_ascii_case(name)) {
             Some(given) if given.1 != value.value().0 => {

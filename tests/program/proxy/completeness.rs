@@ -74,10 +74,7 @@ fn refused_samples_are_listed_with_group_times_number_message_and_examples() {
         let words = format!("storage 'store' answers {code}: limit of series");
         assert_eq!(json!(told), json!(["full", cause, start, start + 2000, words]));
         assert!(loss["examples"][1].as_str().is_some_and(|it| it.contains("\"two\"")), "{loss}");
-        assert_eq!(
-            status["verdict"]["text"],
-            "samples in tenant 'full' are being lost (and 1 more problem)"
-        );
+        assert_eq!(status["verdict"]["text"], "samples in tenant 'full' are being lost");
         assert_eq!(
             status["missing"]["text"],
             "Up to 6 samples are missing, and more are being lost"
@@ -195,6 +192,9 @@ fn a_target_that_one_replica_lacks_is_named_and_its_series_explained() {
     let [a, b] = [0, 1].map(|place| &status["groups"][0]["sources"][place]);
     assert_eq!((&a["series"], &b["series"], &b["targets"]), (&json!(5), &json!(5), &json!(2)));
     play(6, 0.0);
+    let status = await_status(&rig.proxy, |it| it["incidents"][0]["kind"] == "lacking_targets");
+    assert_eq!(status["wrong"], json!([]), "two failed scrapes may be chance");
+    play(7, 0.0);
     let wrong = rig
         .await_wrong(&["'b' has 1 target that 'a' lacks: node / h9\\u{202e}, unreachable since"]);
     let status = rig.status();
@@ -215,7 +215,7 @@ fn a_target_that_one_replica_lacks_is_named_and_its_series_explained() {
     }
     let (code, said) = rig.ctl(&["explain", "--no-wait", r#"load{instance="h1"}"#]);
     assert!(code == Some(1) && said.contains("waiting for a request"), "{said}");
-    let ahead = of_targets(&[("h1", 1.0)], start + 7300);
+    let ahead = of_targets(&[("h1", 1.0)], start + 8300);
     assert_eq!(clients[1].ask(&request("b", 1, "", &ahead)).status, 204);
     let (code, said) = rig.ctl(&["explain", r#"load{instance="h1"}"#]);
     assert!(code == Some(0) && said.contains("the one before. Highlander waits for 'a'"), "{said}");
@@ -269,7 +269,7 @@ fn each_node_reports_the_leaders_losses_which_outlive_it_and_of_its_end() {
         let status = await_status(it, |it| {
             it["missing"]["samples"] == 2 && says(it, "400: limit of series")
         });
-        assert_eq!(status["verdict"]["text"], "samples are being lost (and 1 more problem)");
+        assert_eq!(status["verdict"]["text"], "samples are being lost");
     }
     let leader =
         usize::from(await_status(&nodes[1], Value::is_object)["losses"][0]["node"].is_null());

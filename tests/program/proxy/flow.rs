@@ -242,6 +242,18 @@ fn block_a_series(rig: &Rig, pair: &mut Pair, is_picky: &AtomicBool) -> i64 {
     pair.play(HEALTHY + 4, "the status names them", |_| says(rig, "such as"))
 }
 
+/// Runs `then` while the storage refuses acknowledged samples of the promoted source.
+pub fn with_a_blocked_series(change: impl FnOnce(&mut Cli), then: impl FnOnce(&Rig)) {
+    let (storage, is_picky) = picky_storage(error_500);
+    let rig = start_rig(&storage, |cli| {
+        cli.hold_window = Some("2s".into());
+        change(cli);
+    });
+    let mut pair = Pair::start(&rig, &["up", "work", BAD_RULE]);
+    block_a_series(&rig, &mut pair, &is_picky);
+    then(&rig);
+}
+
 #[test]
 fn the_promoted_sources_refused_samples_block_only_their_series_until_they_are_skipped() {
     let (storage, is_picky) = picky_storage(error_500);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use highlander::base::limits::COPIES_BATCH_BYTES;
 use highlander::cluster::spreading::STEADY_AFTER;
+use highlander::election::mirror_state::MirrorReach;
 use highlander::runtime::metrics::Counter;
 
 use crate::proxy::cluster::{ask, first_to_lead, node, ports};
@@ -203,4 +204,59 @@ fn a_mirror_that_alone_is_pushed_to_gets_all_that_it_has_acknowledged_stored() {
     }
     scene.assert_each_round_once(round);
     nodes.into_iter().for_each(|node| node.running.stop());
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
+fn a_source_that_waits_at_the_leader_for_a_hanging_storage_is_not_said_to_miss_it() {
+    static HANGS: AtomicBool = AtomicBool::new(false);
+    let storage = Storage::start(|_| {
+        while HANGS.load(Ordering::SeqCst) {
+            sleep(Duration::from_millis(20));
+        }
+        Verdict::take()
+    });
+    let scene = Scene { storage, ..Scene::new("mirror", 10) };
+    let nodes = [0, 1].map(|place| scene.node(place));
+    let (leader, mirror) =
+        (&nodes[first_to_lead(&scene.ports)], &nodes[1 - first_to_lead(&scene.ports)]);
+    [leader, mirror].into_iter().for_each(|node| scene.push(node, A, 0));
+    HANGS.store(true, Ordering::SeqCst);
+    let mut waiting = leader.connect();
+    waiting.send(&scene.round(A, 1));
+    let mut reach = MirrorReach::Both;
+    for round in 1..20 {
+        scene.push(mirror, A, round);
+        sleep(Duration::from_secs(1));
+        for group in mirror.running.admin_state.groups.all().values() {
+            reach = group.sources().all.iter().map(|it| it.mirror.reach()).fold(reach, Ord::max);
+        }
+    }
+    HANGS.store(false, Ordering::SeqCst);
+    assert!(reach < MirrorReach::OnlyHere);
+}
+
+#[test]
+fn a_failover_that_the_next_one_cuts_short_in_an_outage_is_listed() {
+    let scene = Scene::new("relay", 10);
+    let rig = Rig::with(&scene.storage, Way::Direct, Folder::new(), "", |cli| {
+        cli.health_expiry = Some("60s".into());
+    });
+    scene.push_healthy(&rig.proxy);
+    scene.is_down.store(true, Ordering::SeqCst);
+    let mut round = HEALTHY;
+    for source in ["b", "a"] {
+        assert_eq!(rig.proxy.connect().ask(&scene.round(A, HEALTHY)).status, 503);
+        scene.push(&rig.proxy, B, round);
+        assert_eq!(rig.ctl(&["pin", "--source", source, "--no-wait"]).0, Some(0));
+        until("it is promoted", || {
+            round += 1;
+            sleep(Duration::from_millis(200));
+            for (replica, round) in [(A, HEALTHY), (B, round)] {
+                rig.proxy.connect().ask(&scene.round(replica, round));
+            }
+            rig.status()["groups"][0]["promoted"] == source
+        });
+    }
+    until("the first is listed", || rig.proxy.history().iter().any(|it| it.to == "b"));
 }

@@ -17,6 +17,7 @@ use highlander::cluster::member::{
 use highlander::cluster::message::ClusterMessage;
 use highlander::cluster::node::Node as Identity;
 use highlander::cluster::swim::OutgoingDatagram;
+use highlander::election::agenda::{Agenda, Duty};
 use highlander::election::expiry::Expiry;
 use highlander::election::group_state::{GroupRegistry, GroupState};
 use highlander::election::group_view::NodeRole;
@@ -120,6 +121,8 @@ pub struct Node {
     ticker: Ticker,
     monitors: Monitors,
     ledger_agenda: LedgerAgenda,
+    /// Each ledger gets every tick, whether it is due or not.
+    ticks_all: bool,
     wall_time: &'static SimulatedTime,
     born: u64,
     drift: i64,
@@ -233,6 +236,7 @@ impl Node {
             ledgers,
             monitors: Monitors::default(),
             ledger_agenda: LedgerAgenda::default(),
+            ticks_all: false,
             wall_time,
             born,
             drift: plan.drifts[place],
@@ -472,9 +476,13 @@ impl Node {
         }
     }
 
-    /// Has each thread visit all groups in its next round, as if there were no deadlines.
-    pub fn ring_all_bells(&self) {
-        self.groups.all().values().for_each(|group| group.bell.ring());
+    /// Has each thread visit all groups in its next round, as if there were no deadlines. A ledger's
+    /// bell stays silent, so that it can assert that such a tick has no work.
+    pub fn visit_all(&mut self) {
+        self.ticks_all = true;
+        for group in self.groups.all().values() {
+            [Duty::Election, Duty::Gossip].into_iter().for_each(|it| group.bell.ring_for(it));
+        }
     }
 
     fn release_alone(&mut self) {
@@ -511,8 +519,10 @@ impl Node {
         self.journal.on_tick_100ms();
         let at = self.moment();
         let mut agenda = std::mem::take(&mut self.ledger_agenda);
-        agenda.updated(&self.ledgers, |_| true).visit_due(at.now, |shared| {
-            if let Some(due) = shared.ledger.lock_blocking().pass_if_idle(at.now) {
+        let (own, ticks_all) = (agenda.updated(&self.ledgers, |_| true), self.ticks_all);
+        let visit = if ticks_all { Agenda::visit_all } else { Agenda::visit_due };
+        visit(own, at.now, |shared: &mut Arc<LedgerHandle>| {
+            if !ticks_all && let Some(due) = shared.ledger.lock_blocking().pass_if_idle(at.now) {
                 return due;
             }
             shared.ledger.lock_blocking().on_tick(&self.ticker.counters, at);

@@ -134,6 +134,8 @@ impl Node {
         source.on_remote_write();
         if self.is_mirror && matches!(origin, Origin::Direct(_)) {
             source.mirror.on_direct_request(now);
+        } else if self.is_mirror {
+            source.mirror.on_relayed_request();
         }
         let received = Received {
             origin,

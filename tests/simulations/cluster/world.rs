@@ -362,7 +362,7 @@ impl World {
         let (is_gossip, is_beat) = (matches!(what, ToNode::Gossip), matches!(what, ToNode::Beat));
         let was_moving = node.member.spreading().under_way().is_some();
         if self.visits_all && (is_gossip || is_beat) {
-            node.ring_all_bells();
+            node.visit_all();
         }
         let mut next_gossip = None;
         match what {

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use highlander::admin::sender_faults;
+use highlander::admin::snapshot;
 use highlander::base::limits::{SETTLE_MAX, SOURCES_MAX};
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::cluster::io::cluster_sync::{ClusterMode, ClusterSync};
 use highlander::cluster::member::{ClusterMember, LeaseKind, MemberEffect, MemberSettings};
 use highlander::cluster::node::Node as Identity;
+use highlander::diagnosis::senders;
+use highlander::election::agenda::{Agenda, Duty};
 use highlander::election::group_state::{GroupRegistry, GroupState};
 use highlander::election::group_view::{NodeRole, RouteDecision};
 use highlander::election::io::publish::publish;
@@ -108,6 +110,8 @@ pub struct Node {
     ticker: Ticker,
     monitors: Monitors,
     ledger_agenda: LedgerAgenda,
+    /// Each ledger gets every tick, whether it is due or not.
+    ticks_all: bool,
     reader: BodyReader,
     journal: (SimDisk, HoldDir<SimDisk>),
     wall_time: &'static SimulatedTime,
@@ -226,6 +230,7 @@ impl Node {
             connections: BTreeMap::new(),
             monitors: Monitors::default(),
             ledger_agenda: LedgerAgenda::default(),
+            ticks_all: false,
             reader,
             journal: (journal, opened.dir),
             wall_time,
@@ -469,6 +474,15 @@ impl Node {
         }
     }
 
+    /// Has each thread visit all groups in its next round, as if there were no deadlines. A ledger's
+    /// bell stays silent, so that it can assert that such a tick has no work.
+    pub fn visit_all(&mut self) {
+        self.ticks_all = true;
+        for group in self.groups.all().values() {
+            [Duty::Election, Duty::Gossip].into_iter().for_each(|it| group.bell.ring_for(it));
+        }
+    }
+
     /// Runs the gossip thread, the ticker and the core once.
     pub fn on_tick(&mut self, world: u64) {
         self.world = world;
@@ -478,8 +492,10 @@ impl Node {
         self.ticker.tick_100ms(&mut self.monitors, at.now, true, is_second);
         self.journal.1.on_tick_100ms().expect("the disk works");
         let mut agenda = std::mem::take(&mut self.ledger_agenda);
-        agenda.updated(&self.ledgers, |_| true).visit_due(at.now, |shared| {
-            if let Some(due) = shared.ledger.lock_blocking().pass_if_idle(at.now) {
+        let (own, ticks_all) = (agenda.updated(&self.ledgers, |_| true), self.ticks_all);
+        let visit = if ticks_all { Agenda::visit_all } else { Agenda::visit_due };
+        visit(own, at.now, |shared: &mut Arc<LedgerHandle>| {
+            if !ticks_all && let Some(due) = shared.ledger.lock_blocking().pass_if_idle(at.now) {
                 return due;
             }
             shared.ledger.lock_blocking().on_tick(&self.ticker.counters, at);
@@ -529,8 +545,11 @@ impl Node {
     /// Returns what the status says about senders and seats.
     pub fn findings(&self) -> Vec<Finding> {
         let at = self.moment();
-        let mut all = sender_faults::faults(&self.ledgers, at);
-        let notes = sender_faults::notes(&self.ledgers.context, at).into_iter();
+        let snapshot = snapshot::of_groups(&self.ledgers, &[], at);
+        let mut all = senders::faults(&snapshot);
+        let of_groups =
+            Vec::from_iter(self.ledgers.context.values.all.lock_blocking().groups.doubts());
+        let notes = of_groups.into_iter().chain(senders::notes(&snapshot));
         all.extend(
             notes.map(|it| Finding { severity: Severity::Note, ..Kind::OddReplica.found(it) }),
         );

@@ -83,8 +83,8 @@ pub fn run(plan: &Plan) -> Result<Verdict, String> {
 pub fn sent_by_nodes(plan: &Plan, visits_all: bool) -> u64 {
     let mut world = World::new(plan);
     while world.truth.now < START + plan.seconds * 1000 {
-        for node in world.truth.nodes.iter().flatten().filter(|_| visits_all) {
-            node.groups.all().values().for_each(|group| group.bell.ring());
+        for node in world.truth.nodes.iter_mut().flatten().filter(|_| visits_all) {
+            node.visit_all();
         }
         world.step();
     }

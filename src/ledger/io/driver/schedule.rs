@@ -67,11 +67,18 @@ impl LedgerDriver {
     }
 
     pub(super) fn begin_tick(&mut self, now: Millis) {
+        let is_early = self.schedule.rest.as_ref().is_some_and(|it| it.contains(&now));
         self.end_rest();
         let rings = self.group.bell.rings(Duty::Ledger);
+        self.schedule.is_early = is_early && rings == self.schedule.last_change.0;
         if rings != self.schedule.last_change.0 {
             self.on_changed(now);
         }
+    }
+
+    /// Fails in a simulation that ticks every ledger, if a tick that could be left out has had work.
+    pub(super) fn assert_due(&self, work: &str) {
+        debug_assert!(!self.schedule.is_early, "{work} had neither a deadline nor a ring");
     }
 
     /// Has the reviews run again. Time alone changes a ledger when a wait for a source ends.
@@ -82,7 +89,7 @@ impl LedgerDriver {
 
     /// Makes up for the ticks that were left out. They would only have moved the ledger's clocks on.
     fn end_rest(&mut self) {
-        self.schedule.idle_until = Millis(0);
+        (self.schedule.idle_until, self.schedule.is_early) = (Millis(0), false);
         let Some(rest) = self.schedule.rest.take() else { return };
         let left_out = self.group.bell.last_round(Duty::Ledger);
         if rest.start < left_out && left_out < rest.end {

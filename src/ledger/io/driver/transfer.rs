@@ -195,6 +195,7 @@ impl LedgerDriver {
             (None, None) if next.is_some() => self.begin_catch_up(at.now)?,
             (None, None) => self.begin_transfer_to(leader?, at.now)?,
         };
+        self.assert_due("a transfer");
         let batch = self.next_batch(&mut transfer, at);
         match batch {
             Some(_) => (self.transfers.current, self.transfers.is_sending) = (Some(transfer), true),
@@ -235,6 +236,7 @@ impl LedgerDriver {
     fn begin_catch_up(&mut self, now: Millis) -> Option<Transfer> {
         let (to, since) = self.transfers.copies_to.as_mut()?;
         let (to, since) = (*to, since.take_if(|it| now.since(*it) >= SENDER_LAG_MAX)?);
+        self.assert_due("the next leader's catch-up");
         self.bodies
             .values()
             .any(|it| it.arrived <= since)

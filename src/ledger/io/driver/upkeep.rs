@@ -28,12 +28,16 @@ use crate::ledger::io::context::Moment;
 use crate::ledger::io::jobs::{BodyJob, DoneJob};
 use crate::ledger::reports::silent_seats::SilentSeats;
 use crate::ledger::rule::{LedgerRole, TrackedSince};
+use crate::ledger::state::flow::EndpointHealth;
 use crate::runtime::metrics::{Counter, Counters};
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 
 /// A debug build checks the invariants of a ledger that holds at most this much. The check visits
 /// every held sample, and would stall the core in a large ledger.
 const CHECKED_BYTES_MAX: usize = 1 << 20;
+
+/// A storage that is merely slow answers some request of a group within this time.
+const HANGS_AFTER: Millis = Millis(5_000);
 
 impl LedgerDriver {
     /// Called by the group's home core, on each 100 ms tick at which the ledger is due.
@@ -53,6 +57,9 @@ impl LedgerDriver {
             self.follow_election(None, at);
         }
         self.jobs.on_tick();
+        if self.unanswered > 0 {
+            self.awaits_answer_since.get_or_insert(at.now);
+        }
         if at.now >= self.next_second {
             self.next_second = at.now.after(Millis(1_000));
             self.once_a_second(at);
@@ -70,6 +77,14 @@ impl LedgerDriver {
         self.publish(at);
     }
 
+    fn endpoint_health(&self, now: Millis) -> EndpointHealth {
+        let hangs = self.awaits_answer_since.is_some_and(|it| now.since(it) >= HANGS_AFTER);
+        match self.ledger.endpoint_health() {
+            EndpointHealth::Well if hangs => EndpointHealth::Hangs,
+            health => health,
+        }
+    }
+
     /// Called at shutdown: from now on the promoted sources' samples wait for no other source.
     pub fn on_stopping(&mut self) {
         self.is_stopping = true;
@@ -83,6 +98,7 @@ impl LedgerDriver {
         let merges_sources = self.context.settings.load().merge == MergeMode::Source;
         let defers_to_preferred = |source| merges_sources || self.labels.has_unnamed_label(source);
         if self.ranking.update(&seats, pushing, defers_to_preferred, at.now) {
+            self.assert_due("a change of the ranking");
             self.ledger.on_election(&self.ranking.ranked);
             self.is_ranking_confirmed = false;
             self.on_changed(at.now);
@@ -423,7 +439,7 @@ impl LedgerDriver {
             filled: self.reports.filled.clone(),
             timeline: self.reports.timeline.clone(),
             handovers: under_way,
-            endpoint_health: self.ledger.endpoint_health(),
+            endpoint_health: self.endpoint_health(at.now),
             flows: self.ledger.flows(at.now),
             refused: self.reports.refused.clone(),
             silent_seats: self.reports.silent.clone(),

@@ -1,33 +1,34 @@
 //! The status' notes: assumptions and limits that are worth knowing, and no faults.
 
-use crate::admin::state::{AdminState, describe_group};
-use crate::admin::{discards, group_faults, sender_faults};
 use crate::base::limits::FAULTS_SHOWN_MAX;
 use crate::base::text::{counted, plain};
+use crate::diagnosis::snapshot::{Snapshot, Time};
+use crate::diagnosis::words::describe_group;
+use crate::diagnosis::{discards, replicas, senders};
 use crate::election::source::GroupName;
-use crate::incidents::assumptions::{Assumption, Ground};
-use crate::ledger::io::context::Moment;
-use crate::runtime::log::local_time;
+use crate::incidents::assumption::{Assumption, Ground};
+
+/// The facts that only notes need. They are read less often than a [`Snapshot`].
+#[derive(Clone, Debug, Default)]
+pub struct Remarks {
+    pub assumptions: Vec<Assumption>,
+    /// Each storage's name, with the end of a sentence about its latest unusual request.
+    pub storages: Vec<(String, String)>,
+    pub hold_dir: Vec<String>,
+    pub odd_settings: Vec<String>,
+    pub group_doubts: Vec<String>,
+}
 
 /// Returns this node's notes, with only the first few of each kind.
-pub fn all(state: &AdminState) -> Vec<String> {
-    let (groups, at) =
-        (state.groups.all(), Moment { now: state.clock.now(), unix_now: state.clock.unix_now() });
-    let assumptions = state.ledgers.context.losses.assumptions.recent(state.clock.unix_now());
+pub fn all(snapshot: &Snapshot, remarks: Remarks) -> Vec<String> {
     [
-        first_few(assumptions.iter().map(assumption)),
-        first_few(state.upstreams.load().endpoints.iter().filter_map(|it| {
-            Some(format!(
-                "storage '{}' {}",
-                it.name,
-                it.history.last_remark.recent(state.clock.now())?
-            ))
-        })),
-        first_few(state.hold_dir_notes.load().iter().cloned()),
-        first_few(state.odd_settings.load().iter().cloned()),
-        first_few(groups.values().filter_map(|it| discards::note(it, state.clock.now()))),
-        first_few(groups.values().filter_map(|it| group_faults::notes(it))),
-        first_few(sender_faults::notes(&state.ledgers.context, at).into_iter()),
+        first_few(remarks.assumptions.iter().map(|it| assumption(it, snapshot.time))),
+        first_few(remarks.storages.iter().map(|(name, it)| format!("storage '{name}' {it}"))),
+        first_few(remarks.hold_dir.into_iter()),
+        first_few(remarks.odd_settings.into_iter()),
+        first_few(snapshot.seats.iter().filter_map(discards::note)),
+        first_few(snapshot.seats.iter().filter_map(replicas::note)),
+        first_few(remarks.group_doubts.into_iter().chain(senders::notes(snapshot))),
     ]
     .concat()
 }
@@ -41,8 +42,9 @@ fn first_few(mut notes: impl Iterator<Item = String>) -> Vec<String> {
     shown
 }
 
-fn assumption(Assumption { group, ground, span, count, .. }: &Assumption) -> String {
-    let ([from, to], group) = (span.map(local_time), describe_group(&GroupName::of_labels(group)));
+fn assumption(Assumption { group, ground, span, count, .. }: &Assumption, time: Time) -> String {
+    let ([from, to], group) =
+        (span.map(|it| time.local(it)), describe_group(&GroupName::of_labels(group)));
     let (unit, why) = match ground {
         Ground::Retried => {
             return format!(

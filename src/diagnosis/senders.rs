@@ -1,0 +1,147 @@
+//! Finds what is wrong with the senders of all groups: which are missing, and which are in doubt.
+
+use crate::base::limits::{SOURCE_MISSED_AFTER, STANDBY_REMEMBERED};
+use crate::base::time::{Millis, UnixMillis};
+use crate::diagnosis::command::ctl_command;
+use crate::diagnosis::replicas;
+use crate::diagnosis::snapshot::{Seat, Snapshot, Source, Time};
+use crate::diagnosis::words::{describe_group, describe_replicas};
+use crate::election::lost_standby::LostStandby;
+use crate::election::source::{Certainty, GroupName, TargetsFate};
+use crate::incidents::finding::Finding;
+use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::tracker::QUIET;
+use crate::ledger::reports::silent_seats::SilentSeat;
+use crate::sender::doubt::{Doubt, shown};
+
+pub fn faults(Snapshot { seats, lost_groups, time, .. }: &Snapshot) -> Vec<Finding> {
+    let lost = lost_groups.iter().filter_map(|(name, sources)| lost_group(name, sources, *time));
+    let (mut all, mut silent) = (Vec::from_iter(lost), Vec::new());
+    for seat in seats {
+        let mut own = Vec::new();
+        if seat.is_confirmed {
+            own.extend(replicas_down(seat, *time));
+            // While other seats go on, a shard is judged by its targets.
+            if !seat.sources.iter().any(|it| may_be_shard(it, seat)) || seat.is_silent_with_group {
+                own.extend(nothing_promoted(seat, *time));
+            }
+        }
+        own.extend(replicas::mismatches(seat));
+        for doubt in seat.doubts.iter().filter(|it| it.is_fault()) {
+            let aspect = if matches!(doubt, Doubt::Kept { .. }) { "kept" } else { "unattributed" };
+            own.push(Kind::OddReplica.found(doubt.text()).aspect(aspect).remedy(""));
+        }
+        all.extend(own.into_iter().map(|it| it.in_group(Some(seat.name.labels()))));
+        let shards = seat.ledger.silent_seats.iter().filter(|_| seat.parent.is_none());
+        silent.extend(shards.map(|it| silent_seat(&seat.name.tenant, it, *time)));
+    }
+    silent.retain(|found| all.iter().all(|it| it.key != found.key));
+    [all, silent].concat()
+}
+
+/// Describes the conclusions about senders that traffic can't prove, and that are usually right.
+pub fn notes(snapshot: &Snapshot) -> impl Iterator<Item = String> {
+    snapshot.seats.iter().flat_map(|seat| {
+        let doubts = seat.doubts.iter().filter(|it| !it.is_fault());
+        doubts.map(|it| format!("in {} {}", describe_group(&seat.name), it.text()))
+    })
+}
+
+/// A source that is still expected back may have been a shard, too.
+fn may_be_shard(source: &Source, seat: &Seat) -> bool {
+    let is_expected = source.is_live && source.certainty.is_none();
+    source.targets_fate != TargetsFate::Unwatched
+        || (is_expected || source.certainty == Some(Certainty::Guessed)) && seat.has_other_seats
+}
+
+/// Reports that none of the group's sources pushes any more. Only the leader sees all of them.
+fn nothing_promoted(seat: &Seat, time: Time) -> Option<Finding> {
+    (seat.is_led() && seat.promoted.is_none()).then_some(())?;
+    let heard = seat.sources.iter().map(|it| it.last_heard).max();
+    let since = time.unix_at(heard.filter(|it| *it != Millis(0)).or(seat.silent_since)?);
+    let place = describe_group(&seat.name);
+    let text = format!("no replica in {place} has sent anything since {}", time.local(since));
+    let found = silent(text, seat.silent_since.map(|_| &seat.name));
+    Some(Finding { since: Some(since), ..found.fault_after(SOURCE_MISSED_AFTER) })
+}
+
+/// Reports a seat whose targets nobody sends, while other seats of its group go on.
+fn silent_seat(tenant: &[u8], shard: &SilentSeat, time: Time) -> Finding {
+    let SilentSeat { seat, since, example } = shard;
+    let name = GroupName { tenant: tenant.into(), group: seat.as_bytes().into() };
+    let (place, began) = (describe_group(&name), time.local(*since));
+    let mut text = format!("no replica in {place} has sent its targets since {began}");
+    text.extend(example.as_ref().map(|[job, instance]| {
+        let [job, instance] = [job, instance].map(|it| shown(it.as_bytes()));
+        format!(", such as instance '{instance}' of job '{job}'")
+    }));
+    let found = silent(text, Some(&name)).fault_after(SOURCE_MISSED_AFTER);
+    Finding { since: Some(*since), ..found }.in_group(Some(name.labels()))
+}
+
+/// Reports that a group has been forgotten because none of its sources pushes any more.
+fn lost_group(name: &GroupName, sources: &LostStandby, time: Time) -> Option<Finding> {
+    (time.now.since(sources.since) < STANDBY_REMEMBERED).then(|| {
+        let mut text = format!("no replica in {} sends anything", describe_group(name));
+        if !sources.names.is_empty() {
+            text +=
+                &format!(". It had {}", describe_replicas(sources.names.iter().map(|it| &**it)));
+        }
+        silent(text, Some(name)).in_group(Some(name.labels()))
+    })
+}
+
+/// `retirable` is the group, if an operator can retire it.
+fn silent(text: String, retirable: Option<&GroupName>) -> Finding {
+    let mut found = Kind::NothingPromoted.found(text);
+    found.remedy.extend(retirable.map(|_| " If you removed them on purpose, run:"));
+    let command = retirable.map(|it| ctl_command("retire", it));
+    Finding { severity: Severity::Missing, command, ..found }
+}
+
+/// Reports the replicas that have stopped pushing. That is a fault only if it leaves the promoted
+/// source without a standby, for longer than a restart takes.
+fn replicas_down(seat: &Seat, time: Time) -> Vec<Finding> {
+    let heard = |name: &str| {
+        let named = seat.sources.iter().filter(|it| *it.name == *name);
+        named.map(|it| it.last_heard).max().filter(|it| *it > Millis(0))
+    };
+    let down = |name: &str, since: UnixMillis| {
+        let (place, quoted) = (describe_group(&seat.name), name.escape_debug());
+        let text =
+            format!("replica '{quoted}' in {place} has sent nothing since {}", time.local(since));
+        let found = Kind::LostStandby.found(text).of("replica", name);
+        Finding { severity: Severity::Note, since: Some(since), ..found }
+    };
+    let mut all = Vec::new();
+    for (lost, name) in
+        seat.lost_standby.iter().flat_map(|it| it.names.iter().map(move |name| (it, name)))
+    {
+        // The list is renewed only at the next tick.
+        if heard(name).is_some_and(|it| it > lost.since && time.now.since(it) < QUIET) {
+            continue;
+        }
+        let since = heard(name).or(lost.last_heard.get(name).copied()).unwrap_or(lost.since);
+        let mut found = down(name, time.unix_at(since));
+        if let Some(promoted) = seat.promoted_source().filter(|it| *it.name != **name) {
+            let left = promoted.name.escape_debug();
+            found.text += &format!(". Only '{left}' is left, so there is no standby");
+            if time.now.since(lost.since) >= SOURCE_MISSED_AFTER {
+                found.severity = Severity::Wrong;
+            }
+        }
+        all.push(found);
+    }
+    // An unnamed source that has restarted is known under its new address.
+    let live = Vec::from_iter(seat.sources.iter().filter(|it| !it.is_lost));
+    let has_pushed = seat.sources.iter().filter(|it| it.certainty > Some(Certainty::Guessed));
+    for Source { name, .. } in has_pushed.filter(|it| seat.is_led() && it.is_lost) {
+        let is_replaced =
+            |since: Millis| live.iter().any(|it| it.live_since > Some(since) || it.name == *name);
+        let is_missed =
+            |it: &Millis| time.now.since(*it) >= SOURCE_MISSED_AFTER && !is_replaced(*it);
+        let since = heard(name).filter(|it| live.len() > 1 && is_missed(it));
+        all.extend(since.map(|it| down(name, time.unix_at(it))));
+    }
+    all
+}

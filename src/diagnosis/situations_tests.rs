@@ -1,0 +1,403 @@
+//! A table of situations, each with its headline and with what its findings must and must not say.
+//!
+//! Each begins as a healthy pair, ten minutes after the start: `a` is promoted, and `b` is the standby.
+
+use std::sync::Arc;
+
+use crate::base::limits::STANDBY_REMEMBERED;
+use crate::base::source_key::SourceKey;
+use crate::base::time::{Millis, UnixMillis};
+use crate::diagnosis::all::{findings, unready_reasons};
+use crate::diagnosis::snapshot::*;
+use crate::election::clock_offset::ClockBasis;
+use crate::election::group_view::{Cause, NodeRole};
+use crate::election::lost_standby::LostStandby;
+use crate::election::replica_notes::ReplicaNote;
+use crate::election::seat_history::SeatFlapping;
+use crate::election::source::{GroupName, SourceId, TargetsFate};
+use crate::incidents::finding::Reach;
+use crate::incidents::kind::Kind;
+use crate::incidents::loss::{Loss, LossCause};
+use crate::incidents::tracker::Tracker;
+use crate::incidents::verdict::{Open, Past, verdict};
+use crate::ledger::reports::status::LedgerStatus;
+use crate::ledger::reports::survey::{ProblemTarget, SourceSurvey, TargetCount, TargetProblem};
+use crate::ledger::state::flow::{EndpointHealth, Hindrance, PromotedFlow};
+use crate::upstream::waiting::{Waiting, WaitingPlace};
+use crate::wire::http::reply::Refusal;
+
+const NOW: u64 = 600;
+const A: SourceId = SourceId(1);
+const B: SourceId = SourceId(2);
+const TIMEOUT: &str = "does not answer in time: read";
+
+fn second(second: u64) -> Millis {
+    Millis(1000 * second)
+}
+
+fn unix(second: u64) -> UnixMillis {
+    UnixMillis(1000 * second as i64)
+}
+
+fn healthy(now: u64) -> Snapshot {
+    let source = |id, name: &str| Source {
+        id,
+        name: name.into(),
+        last_heard: second(now),
+        is_lost: false,
+        is_live: true,
+        live_since: Some(second(1)),
+        is_refused: false,
+        certainty: None,
+        targets_fate: TargetsFate::Unwatched,
+        is_unplaced: false,
+        refusals: Vec::new(),
+        clock_offset: None,
+        has_sent_remote_write: true,
+        has_sent_other: false,
+        is_discarded: false,
+        other_credentials: Vec::new(),
+        other_destination: Vec::new(),
+    };
+    let seat = Seat {
+        name: GroupName { group: (*b"g").into(), ..GroupName::default() },
+        parent: None,
+        role: NodeRole::Leader,
+        promoted: Some(A),
+        sources: vec![source(A, "a"), source(B, "b")],
+        is_confirmed: true,
+        silent_since: None,
+        is_silent_with_group: false,
+        has_other_seats: false,
+        lost_standby: None,
+        flapping: None,
+        replica_notes: Arc::default(),
+        doubts: Vec::new(),
+        refusals: Vec::new(),
+        unreached_leader: None,
+        failover: None,
+        unrelated: None,
+        ledger: Arc::default(),
+    };
+    let storage =
+        Storage { name: "s".into(), has_address: true, timeout: second(30), ..Storage::default() };
+    Snapshot {
+        time: Time { now: second(now), unix_now: unix(now), ..Time::default() },
+        reach: Some(Reach { admin: "10.0.0.1:1".into(), login: String::new() }),
+        storages: vec![storage],
+        seats: vec![seat],
+        ..Snapshot::default()
+    }
+}
+
+impl Snapshot {
+    fn seat(&mut self) -> &mut Seat {
+        &mut self.seats[0]
+    }
+
+    fn ledger(&mut self) -> &mut LedgerStatus {
+        Arc::make_mut(&mut self.seats[0].ledger)
+    }
+
+    fn error(&self, message: &str) -> LastError {
+        Arc::new((self.time.now, message.into()))
+    }
+
+    /// Lets a request of `a` wait for the storage since this second.
+    fn wait(&mut self, place: WaitingPlace, since: u64, message: &str) {
+        let (source, since, names) =
+            (SourceKey(1), unix(since), Some((self.seat().name.clone(), "a".into())));
+        let waiting = Waiting { place, source, requests: 1, since, message: message.into() };
+        self.storages[0].waiting = vec![WaitingSender { waiting, names }];
+        self.storages[0].last_error = Some(self.error(message));
+    }
+
+    fn outage(&mut self) {
+        self.wait(WaitingPlace::Source, NOW - 20, "answers 503: down");
+        self.ledger().endpoint_health = EndpointHealth::Down;
+    }
+
+    fn lose(&mut self, cause: LossCause, message: &str) {
+        let loss = Loss::new(cause, message.into(), self.time.unix_now);
+        let loss = Loss { endpoint: Some("s".into()), samples: 5, ..loss };
+        self.losses.push(ListedLoss { loss, is_of_agents: false });
+    }
+
+    fn refuse(&mut self, source: usize, refusal: Refusal) {
+        self.seats[0].sources[source].refusals.push((refusal, self.time.now));
+    }
+
+    fn hold_back(&mut self, hindrance: Hindrance) {
+        let (since, awaited) = (second(NOW - 20), vec![B]);
+        let flow = PromotedFlow {
+            source: A,
+            delayed_since: since,
+            refusal: Some((hindrance, since)),
+            awaited,
+        };
+        self.ledger().flows.push(flow);
+    }
+
+    fn fail_over(&mut self, from: &str, lasted: u64) {
+        self.seat().failover =
+            Some(Failover { from: from.into(), to: "a".into(), began: second(NOW - lasted) });
+    }
+
+    fn flap(&mut self, names: &[&str], cause: Cause) {
+        let sources = names.iter().map(|it| (*it).to_owned()).collect();
+        self.seat().flapping = Some(SeatFlapping { sources, causes: vec![cause] });
+    }
+
+    fn lack(&mut self, lack: TargetProblem, may_be_chance: bool) {
+        let worst =
+            vec![ProblemTarget { lack, may_be_chance, since: 0, name: None, healthy_source: B }];
+        let mut targets = TargetCount { worst, ..TargetCount::default() };
+        targets.lacking[lack as usize] = 1;
+        self.ledger().survey =
+            Arc::new([(A, SourceSurvey { targets, ..SourceSurvey::default() })].into());
+    }
+
+    /// Loses `b` at this second, five seconds after its last request, and forgets it.
+    fn lose_standby(&mut self, at: u64) {
+        let last_heard = [("b".to_owned(), second(at - 5))].into();
+        let lost = LostStandby { names: vec!["b".into()], since: second(at), last_heard };
+        (self.seat().lost_standby, _) = (Some(Arc::new(lost)), self.seat().sources.pop());
+    }
+
+    fn lose_node(&mut self, at: u64, outages: Vec<(String, UnixMillis)>) {
+        let address = ([10, 0, 0, 2], 1).into();
+        self.cluster.gone.push(Departure {
+            address,
+            at: second(at),
+            unix_at: unix(at),
+            is_planned: false,
+            outages,
+        });
+    }
+}
+
+/// Returns the headline, and all lines of the log.
+fn look(tracker: &mut Tracker, snapshot: &Snapshot) -> (String, String) {
+    let news = tracker.observe(findings(snapshot), snapshot.time.unix_now);
+    let incidents = tracker.open();
+    let titles = Vec::from_iter(incidents.iter().map(|it| it.finding.title()));
+    let open = incidents.iter().zip(&titles).map(|(it, title)| Open {
+        kind: Some(it.finding.key.kind),
+        severity: it.finding.severity,
+        title,
+        problem: it.finding.problem.as_deref(),
+    });
+    let lines = Vec::from_iter(news.into_iter().map(|it| it.line));
+    (verdict(&Vec::from_iter(open), Past::Clean).1, lines.join("\n"))
+}
+
+/// A name, the change of a healthy node, the headline, and parts of the log. A part behind `!` must be absent.
+type Situation = (&'static str, fn(&mut Snapshot), &'static str, &'static [&'static str]);
+
+const WELL: &str = "all is well";
+const FLAPS: &str = "the promoted replica in group 'g' is changing again and again";
+const SLOW: &str = "a failover in group 'g' is slow";
+
+#[rustfmt::skip]
+const SITUATIONS: &[Situation] = &[
+    ("nothing", |_| {}, WELL, &["!incident"]),
+
+    ("an outage with all that follows from it", |it| {
+        it.outage();
+        it.fail_over("b", 29);
+        it.hold_back(Hindrance::Memory);
+        it.refuse(1, Refusal::HoldFull);
+        it.flap(&["a", "b"], Cause::Lag);
+        it.lack(TargetProblem::Absent, false);
+        it.seat().replica_notes = Arc::new(vec![ReplicaNote::twice("a")]);
+    }, "storage 's' is failing", &["has not finished after 20s", "!raise", "!Raise", "!twice", "!again and again", "!lacks"]),
+    ("an outage, and a replica that dies in it", |it| { it.outage(); it.lose_standby(NOW - 40) },
+        "storage 's' is failing (and 1 more problem)", &["there is no standby"]),
+    ("two storages are down", |it| {
+        it.outage();
+        it.storages.push(Storage { name: "t".into(), ..it.storages[0].clone() });
+    }, "storage 's' is failing (and 1 more problem)", &[]),
+    ("a name that does not resolve", |it| {
+        it.storages[0].has_address = false;
+        it.wait(WaitingPlace::Source, NOW, "can't be reached: no address");
+    }, "storage 's' is not found in DNS", &[]),
+    ("a wrong password", |it| {
+        it.storages[0].last_error = Some(it.error("answers 401"));
+        it.lose(LossCause::Denied, "answers 401: ");
+    }, "samples are being lost", &["answers 401. Check the credentials", "!401:", "!413"]),
+    ("a rejection", |it| {
+        it.storages[0].last_rejection = Some(it.error("answers 400: too old"));
+        it.lose(LossCause::Rejected, "answers 400: too old");
+    }, "samples are being lost", &["does not retry"]),
+    ("a queue behind its storage", |it| {
+        it.wait(WaitingPlace::Queue, 0, "answers 500: no");
+        let oldest = Some(UnixMillis(-3_600_000));
+        it.queues.push(Queue { storage: "s".into(), oldest, ..Queue::default() });
+        it.refuse(0, Refusal::QueueFull);
+    }, "storage 's' is failing", &["70m behind", "ctl skip --endpoint s --admin 10.0.0.1:1"]),
+    ("a command without an admin listener", |it| { it.wait(WaitingPlace::Queue, 0, "answers 500: no"); it.reach = None },
+        "storage 's' is failing", &["keeps the data meanwhile.", "!drop it with", "!ctl"]),
+
+    ("a failover that is not slow yet", |it| it.fail_over("b", 14), WELL, &[]),
+    ("a slow failover", |it| it.fail_over("b", 29), SLOW, &["from 'b' to 'a'", "is accepting them"]),
+    ("a takeover while the storage hangs", |it| { it.fail_over("-", 29); it.ledger().endpoint_health = EndpointHealth::Hangs },
+        SLOW, &["the failover to 'a' in", "does not answer", "!accepting"]),
+    ("a gap is being filled", |it| it.hold_back(Hindrance::Gap),
+        "the promoted replica 'a' in group 'g' is being held back", &["standby replica 'b'", "--gap-wait", "!ctl"]),
+    ("samples that are never taken", |it| { it.hold_back(Hindrance::Refused(A)); it.ledger().endpoint_health = EndpointHealth::RefusesSome },
+        "the promoted replica 'a' in group 'g' is being held back", &["ctl skip --group g --admin 10.0.0.1:1"]),
+    ("a standby is ahead", |it| it.refuse(1, Refusal::Ahead),
+        "replica 'b' in group 'g' is being told to retry later", &["the storage is well"]),
+    ("a mirror is ahead", |it| { it.seat().role = NodeRole::Mirror; it.refuse(1, Refusal::Ahead) },
+        "replica 'b' in group 'g' is being told to retry later", &["the leading node", "!storage is well"]),
+    ("a mirror is ahead in the leader's outage", |it| {
+        (it.seat().role, it.cluster.has_outage) = (NodeRole::Mirror, true);
+        it.refuse(1, Refusal::Ahead);
+    }, "replica 'b' in group 'g' is being told to retry later", &["when the storage is back"]),
+    ("refusals for three reasons", |it| {
+        it.refuse(1, Refusal::HoldFull);
+        [0, 1].into_iter().for_each(|source| it.refuse(source, Refusal::PromotionChanged));
+        it.seat().refusals.push((Refusal::TooManySources, second(NOW)));
+    }, "replicas 'a' and 'b' in group 'g' are being told to retry later (and 2 more problems)", &[
+        "replica 'b' in group 'g' gets 503 from Highlander: the buffer is full. Raise --hold-memory",
+        "new senders in group 'g' get 503 from Highlander: more sources in the group than",
+    ]),
+
+    ("a standby restarts", |it| it.lose_standby(NOW - 29), WELL, &["replica 'b'"]),
+    ("a standby is gone and forgotten", |it| it.lose_standby(NOW - 30),
+        "replica 'b' in group 'g' is down", &["has sent nothing since 565. Only 'a' is left"]),
+    ("a standby has just returned", |it| { it.lose_standby(NOW - 40); it.seat().sources = healthy(NOW).seat().sources.clone() },
+        WELL, &["!incident"]),
+    ("all replicas are silent", |it| {
+        (it.seat().promoted, it.seat().silent_since) = (None, Some(second(500)));
+        it.seat().sources.iter_mut().for_each(|it| it.last_heard = second(490));
+    }, "all replicas in group 'g' are silent", &["since 490", "ctl retire --group g --admin 10.0.0.1:1"]),
+    ("a group is forgotten", |it| {
+        let lost = LostStandby { names: vec!["a".into(), "b".into()], ..LostStandby::default() };
+        it.lost_groups.push((it.seats.remove(0).name, Arc::new(lost)));
+    }, "all replicas in group 'g' are silent", &["It had replicas 'a' and 'b'"]),
+    ("a group was forgotten a day ago", |it| {
+        it.lost_groups.push((it.seats.remove(0).name, Arc::default()));
+        it.time.now = STANDBY_REMEMBERED;
+    }, WELL, &[]),
+    ("failovers by weight", |it| it.flap(&["a", "b"], Cause::Weight), FLAPS, &["between replicas 'a' and 'b'", "same weight"]),
+    ("failovers by lag", |it| it.flap(&["a", "b"], Cause::Lag), FLAPS, &["--max-lag"]),
+    ("failovers by coverage", |it| it.flap(&["a", "b"], Cause::Coverage), FLAPS, &["failing scrapes", "!restart"]),
+    ("one replica comes and goes", |it| it.flap(&["a"], Cause::Empty), FLAPS, &["goes down", "--health-expiry"]),
+    ("no common series", |it| it.seat().unrelated = Some(["b".into(), "a".into()]),
+        "the senders in group 'g' are not replicas of each other", &["senders 'b' and 'a'"]),
+    ("scrapes fail by chance", |it| it.lack(TargetProblem::Unsteady, true), WELL, &["keep filling in"]),
+    ("scrapes keep failing", |it| it.lack(TargetProblem::Unsteady, false), "replica 'a' in group 'g' is missing targets", &[]),
+    ("a new shard is not counted yet", |it| { it.lack(TargetProblem::Absent, false); it.seat().sources[1].is_unplaced = true },
+        WELL, &["!incident"]),
+    ("two clocks are ahead", |it| {
+        it.seat().sources[0].clock_offset = Some((7_000, ClockBasis::Up));
+        it.seat().sources[1].clock_offset = Some((61_200, ClockBasis::Up));
+    }, "the clock of replica 'b' in group 'g' is off", &["is 1m1s ahead of ours. Further clocks that are off: 1"]),
+    ("old samples are only a suspicion", |it| it.seat().sources[0].clock_offset = Some((-14_000, ClockBasis::Up)), WELL, &["!incident"]),
+
+    ("a node dies, with what follows from it", |it| {
+        it.lose_node(NOW - 5, Vec::new());
+        it.errors.push((Kind::NoCopies, it.error("refused")));
+        it.refuse(0, Refusal::NoLeader);
+    }, "replica 'a' in group 'g' is being told to retry later", &["node 10.0.0.2:1 has not answered"]),
+    ("the leader is gone", |it| it.seat().role = NodeRole::LeaderGone, "the cluster is without a leader", &[]),
+    ("a node has just restarted", |it| { *it = healthy(3); it.seat().role = NodeRole::LeaderUnknown },
+        "this node is joining its cluster", &["!no node leads"]),
+    ("a reload is refused", |it| it.reload_errors = vec!["a is bad".into(), "b too".into()], "the new configuration is invalid",
+        &["still applies: a is bad (1 more). Correct the file, then run: highlander ctl reload --admin 10.0.0.1:1"]),
+    ("a reload is refused without an admin listener", |it| { it.reload_errors = vec!["bad".into()]; it.reach = None },
+        "the new configuration is invalid", &["SIGHUP"]),
+    ("the hold directory fails", |it| { it.errors.push((Kind::HoldDir, it.error("full"))); it.refuse(1, Refusal::HoldDirFailed) },
+        "the hold directory is failing", &[]),
+];
+
+#[test]
+fn each_situation_has_its_headline_and_its_words() {
+    let mut wrong = Vec::new();
+    for (name, change, headline, parts) in SITUATIONS {
+        let mut snapshot = healthy(NOW);
+        change(&mut snapshot);
+        let (said, log) = look(&mut Tracker::default(), &snapshot);
+        let is_right =
+            |part: &&str| log.contains(part.trim_start_matches('!')) != part.starts_with('!');
+        if said != *headline || !parts.iter().all(is_right) {
+            wrong.push(format!("{name}: {said}\n{log}"));
+        }
+    }
+    assert!(!SITUATIONS.is_empty() && wrong.is_empty(), "{}", wrong.join("\n\n"));
+}
+
+/// Looks once a second for two minutes, and returns the start and the end of each incident, in seconds from the first look.
+fn spans(change: impl Fn(&mut Snapshot, u64)) -> Vec<(i64, Option<i64>)> {
+    let mut tracker = Tracker::default();
+    for passed in 0..120 {
+        let mut snapshot = healthy(NOW + passed);
+        change(&mut snapshot, passed);
+        look(&mut tracker, &snapshot);
+    }
+    let (open, passed) = (tracker.open(), |at: UnixMillis| at.0 / 1000 - NOW as i64);
+    tracker.ended().chain(&open).map(|it| (passed(it.start), it.end.map(passed))).collect()
+}
+
+#[test]
+fn a_401_after_an_outage_is_another_incident_though_the_same_request_waits() {
+    let change = |it: &mut Snapshot, passed| match passed {
+        0..10 => it.wait(WaitingPlace::Queue, NOW, "answers 503: stopping"),
+        10..30 => it.wait(WaitingPlace::Queue, NOW, "can't be reached: refused"),
+        _ => it.wait(WaitingPlace::Queue, NOW, "answers 401"),
+    };
+    assert_eq!(spans(change), [(0, Some(29)), (29, None)]);
+}
+
+#[test]
+fn a_hanging_storage_is_down_since_its_first_silence_even_if_that_met_the_former_leader() {
+    let hang = |it: &mut Snapshot| it.wait(WaitingPlace::Hold, NOW, TIMEOUT);
+    assert_eq!(spans(|it, _| hang(it)), [(-30, None)]);
+    for (died, start) in [(NOW - 35, -110), (NOW - 100, -30)] {
+        let mut snapshot = healthy(NOW);
+        hang(&mut snapshot);
+        snapshot.lose_node(died, vec![("s".into(), unix(NOW - 110))]);
+        assert_eq!(findings(&snapshot)[0].since, Some(unix(NOW.saturating_add_signed(start))));
+    }
+}
+
+#[test]
+fn a_replicas_fault_from_before_an_outage_stays_open_through_it() {
+    let change = |it: &mut Snapshot, passed| {
+        it.lack(TargetProblem::Absent, false);
+        it.cluster.has_outage = passed > 10;
+    };
+    assert_eq!(spans(change), [(0, None)]);
+}
+
+#[test]
+fn only_the_refusals_that_keep_no_data_from_the_storage_are_of_standbys() {
+    for (role, source, refusal, expected) in [
+        (NodeRole::Leader, 1, Refusal::HoldFull, true),
+        (NodeRole::Leader, 0, Refusal::QueueFull, false),
+        (NodeRole::Mirror, 0, Refusal::Ahead, true),
+        (NodeRole::LeaderGone, 0, Refusal::NoLeader, false),
+    ] {
+        let mut snapshot = healthy(NOW);
+        snapshot.seat().role = role;
+        snapshot.refuse(source, refusal);
+        assert_eq!(findings(&snapshot).last().map(|it| it.is_of_standbys), Some(expected));
+    }
+}
+
+#[test]
+fn a_node_is_unready_for_a_stuck_core_or_for_all_its_groups_but_not_for_one() {
+    let reasons = |change: fn(&mut Snapshot)| {
+        let mut snapshot = healthy(NOW);
+        change(&mut snapshot);
+        Vec::from_iter(unready_reasons(&snapshot).into_iter().map(|it| it.key.kind))
+    };
+    assert_eq!(reasons(|it| it.process.core_tick_ages = vec![Millis(4_999)]), []);
+    assert_eq!(reasons(|it| it.process.core_tick_ages = vec![second(5)]), [Kind::CoreStuck]);
+    assert_eq!(reasons(|it| it.seat().role = NodeRole::LeaderGone), [Kind::NoLeader]);
+    let one_of_two = |it: &mut Snapshot| {
+        it.seats.push(Seat { role: NodeRole::LeaderGone, ..it.seats[0].clone() })
+    };
+    assert_eq!(reasons(one_of_two), []);
+}

@@ -1,0 +1,258 @@
+//! The facts about a node at one moment, as plain values. `admin/snapshot.rs` reads them.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::base::source_key::SourceKey;
+use crate::base::time::{Millis, UnixMillis};
+use crate::election::clock_offset::ClockBasis;
+use crate::election::group_view::NodeRole;
+use crate::election::lost_standby::LostStandby;
+use crate::election::replica_notes::{Difference, ReplicaNote};
+use crate::election::seat_history::SeatFlapping;
+use crate::election::source::{Certainty, GroupName, SourceId, TargetsFate};
+use crate::incidents::finding::Reach;
+use crate::incidents::kind::Kind;
+use crate::incidents::loss::Loss;
+use crate::ledger::reports::status::LedgerStatus;
+use crate::ledger::state::flow::{EndpointHealth, PromotedFlow};
+use crate::sender::doubt::Doubt;
+use crate::upstream::waiting::Waiting;
+use crate::wire::http::reply::Refusal;
+
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    pub time: Time,
+    pub process: Process,
+    /// How `ctl` reaches this node. `None` without an admin listener.
+    pub reach: Option<Reach>,
+    /// The latest error of each kind that the cores report.
+    pub errors: Vec<(Kind, LastError)>,
+    /// The errors of the last reload, if it was refused.
+    pub reload_errors: Vec<String>,
+    /// The refusals of senders that have no group, each with its latest time.
+    pub refusals: Vec<(Refusal, Millis)>,
+    /// The tenant with the most groups, and their number. Only read while senders are refused.
+    pub largest_tenant: Option<(String, usize)>,
+    pub cluster: Cluster,
+    pub storages: Vec<Storage>,
+    pub queues: Vec<Queue>,
+    pub seats: Vec<Seat>,
+    /// The groups that were forgotten because none of their sources pushes any more.
+    pub lost_groups: Vec<(GroupName, Arc<LostStandby>)>,
+    /// This node's losses that have grown lately.
+    pub losses: Vec<ListedLoss>,
+    pub gap_wait: Millis,
+}
+
+/// The moment of a snapshot. `now` counts from the start of the process.
+#[derive(Clone, Copy, Debug)]
+pub struct Time {
+    pub now: Millis,
+    pub unix_now: UnixMillis,
+    /// Formats a time as the log does, which depends on the machine's time zone.
+    pub format: fn(UnixMillis) -> String,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Process {
+    /// For each core, the time since it last reported that it is alive.
+    pub core_tick_ages: Vec<Millis>,
+    pub is_ending: bool,
+    pub is_joining: bool,
+}
+
+/// The time and the message of an error.
+pub type LastError = Arc<(Millis, String)>;
+
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    /// The number of nodes that `--cluster-connect` names, which may include this one.
+    pub configured: usize,
+    /// The number of other nodes that are up.
+    pub others: usize,
+    /// When another node last announced its shutdown.
+    pub last_ending_at: Option<Millis>,
+    /// Nodes that have left and have not been replaced, oldest first.
+    pub gone: Vec<Departure>,
+    /// Another node reports an outage of a storage now.
+    pub has_outage: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Departure {
+    pub address: SocketAddr,
+    pub at: Millis,
+    pub unix_at: UnixMillis,
+    /// The node has announced its shutdown.
+    pub is_planned: bool,
+    /// The storages that its last report had as down, each with the start of that outage.
+    pub outages: Vec<(String, UnixMillis)>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Storage {
+    pub name: String,
+    pub has_address: bool,
+    pub timeout: Millis,
+    pub last_error: Option<LastError>,
+    /// Some request has got a final response after `last_error`.
+    pub has_answered_since: bool,
+    pub last_rejection: Option<LastError>,
+    pub waiting: Vec<WaitingSender>,
+    /// The error of the issuer of its tokens.
+    pub issuer_error: Option<String>,
+    /// Since when a file with its secrets can't be used, and why.
+    pub files_error: Option<LastError>,
+}
+
+#[derive(Clone, Debug)]
+pub struct WaitingSender {
+    pub waiting: Waiting,
+    /// The sender's group and name, unless it has not pushed since the start.
+    pub names: Option<(GroupName, String)>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Queue {
+    pub storage: String,
+    pub is_dir_removed: bool,
+    /// The arrival of its oldest request.
+    pub oldest: Option<UnixMillis>,
+}
+
+#[derive(Clone, Debug)]
+pub struct ListedLoss {
+    pub loss: Loss,
+    /// All known senders of its group are agents, which have no database to repair from.
+    pub is_of_agents: bool,
+}
+
+/// A group, or one of the further [seats](crate::election::seats) of a group.
+#[derive(Clone, Debug)]
+pub struct Seat {
+    pub name: GroupName,
+    /// The group, if this is a further seat.
+    pub parent: Option<GroupName>,
+    pub role: NodeRole,
+    pub promoted: Option<SourceId>,
+    pub sources: Vec<Source>,
+    /// The group's name is known to be its senders' own, and no target's.
+    pub is_confirmed: bool,
+    pub silent_since: Option<Millis>,
+    /// All seats of the group are silent, and no other seat has taken this one's targets.
+    pub is_silent_with_group: bool,
+    pub has_other_seats: bool,
+    pub lost_standby: Option<Arc<LostStandby>>,
+    pub flapping: Option<SeatFlapping>,
+    pub replica_notes: Arc<Vec<ReplicaNote>>,
+    pub doubts: Vec<Doubt>,
+    /// The refusals of senders that have not become sources.
+    pub refusals: Vec<(Refusal, Millis)>,
+    /// The leader's data port, if some group's requests can't be relayed to it.
+    pub unreached_leader: Option<SocketAddr>,
+    pub failover: Option<Failover>,
+    /// The two sources of the last failover, if they have no series in common.
+    pub unrelated: Option<[String; 2]>,
+    /// The ledger of the whole group.
+    pub ledger: Arc<LedgerStatus>,
+}
+
+/// The oldest failover of a seat that has not finished. An unknown source is named `-`.
+#[derive(Clone, Debug)]
+pub struct Failover {
+    pub from: String,
+    pub to: String,
+    pub began: Millis,
+}
+
+#[derive(Clone, Debug)]
+pub struct Source {
+    pub id: SourceId,
+    /// The name without a client's port, which changes.
+    pub name: Arc<str>,
+    /// 0 if it has pushed nothing yet.
+    pub last_heard: Millis,
+    pub is_lost: bool,
+    pub is_live: bool,
+    pub live_since: Option<Millis>,
+    /// Its last request must be retried.
+    pub is_refused: bool,
+    pub certainty: Option<Certainty>,
+    pub targets_fate: TargetsFate,
+    /// It may still get a seat of its own.
+    pub is_unplaced: bool,
+    pub refusals: Vec<(Refusal, Millis)>,
+    /// How far its clock is ahead of ours, in milliseconds, and what shows that.
+    pub clock_offset: Option<(i64, ClockBasis)>,
+    pub has_sent_remote_write: bool,
+    /// It has sent another protocol, such as OTLP.
+    pub has_sent_other: bool,
+    /// Some of its requests were discarded unread lately.
+    pub is_discarded: bool,
+    /// The headers that reach a storage, and in which its credentials differ from the promoted source's.
+    pub other_credentials: Vec<&'static str>,
+    /// The parts of its URLs that reach a storage, and differ from the promoted source's.
+    pub other_destination: Vec<Difference>,
+}
+
+impl Snapshot {
+    /// Returns how the storage responds to a group. Only the leader sends, so another node goes by its report.
+    pub fn health_for(&self, seat: &Seat) -> EndpointHealth {
+        match !seat.is_led() && self.cluster.has_outage {
+            true => EndpointHealth::Down,
+            false => seat.ledger.endpoint_health,
+        }
+    }
+}
+
+impl Time {
+    /// Converts an earlier monotonic time to wall-clock time.
+    pub fn unix_at(self, then: Millis) -> UnixMillis {
+        self.unix_now.before(self.now.since(then))
+    }
+
+    pub fn local(self, at: UnixMillis) -> String {
+        (self.format)(at)
+    }
+}
+
+impl Default for Time {
+    fn default() -> Time {
+        Time { now: Millis(0), unix_now: UnixMillis(0), format: |at| (at.0 / 1000).to_string() }
+    }
+}
+
+impl WaitingSender {
+    pub fn key(&self) -> SourceKey {
+        self.waiting.source
+    }
+}
+
+impl Seat {
+    pub fn is_led(&self) -> bool {
+        self.role == NodeRole::Leader
+    }
+
+    pub fn is_leaderless(&self) -> bool {
+        matches!(self.role, NodeRole::LeaderUnknown | NodeRole::LeaderGone)
+    }
+
+    /// Returns whether the group has a name, which declares its sources to be replicas.
+    pub fn is_named(&self) -> bool {
+        !self.parent.as_ref().unwrap_or(&self.name).group.is_empty()
+    }
+
+    pub fn source(&self, id: SourceId) -> Option<&Source> {
+        self.sources.iter().find(|it| it.id == id)
+    }
+
+    pub fn promoted_source(&self) -> Option<&Source> {
+        self.source(self.promoted?)
+    }
+
+    /// Returns the flow of the promoted source. `None`: nothing of it is delayed.
+    pub fn flow(&self) -> Option<&PromotedFlow> {
+        self.ledger.flows.iter().find(|it| self.source(it.source).is_some())
+    }
+}

@@ -1,0 +1,297 @@
+//! Finds what is wrong with the endpoints and their queues. An outage is one finding, however many
+//! senders wait.
+//!
+//! Each error has a [`Cause`], which gives the incident its key, its headline and its advice. So a
+//! 401 after an outage is another incident, while a restart's mix of 503s and refused connections is one.
+
+use crate::base::limits::{QUEUE_BEHIND_AFTER, REFUSALS_REPORTED_AFTER, SENDER_RETRIES_WITHIN};
+use crate::base::text::{counted, shell_word};
+use crate::base::time::{Millis, UnixMillis};
+use crate::diagnosis::snapshot::{ListedLoss, Queue, Snapshot, Storage, Time, WaitingSender};
+use crate::diagnosis::words::describe_group;
+use crate::incidents::finding::Finding;
+use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::loss::LossCause;
+use crate::incidents::tracker::QUIET;
+use crate::upstream::waiting::{Waiting, WaitingPlace};
+use crate::wire::http::meaning::{Meaning, WriteAnswer, WriteStatus, split_message};
+
+/// The problem of whatever a failing storage can cause, until `causes.rs` knows that storage.
+pub(super) const STORAGE: &str = "storage";
+const OUTAGE: &str = "outage";
+/// The verdict turns red when a request has waited so long for an endpoint. A restart is over sooner.
+const STALLED_AFTER: Millis = Millis(60_000);
+/// A finding names so many of the senders that wait. The JSON of the endpoint has all.
+const WAITING_NAMED_MAX: usize = 2;
+/// The message of a request that was sent whole, and has had no response.
+const READ_TIMEOUT: &str = "does not answer in time: read";
+
+/// The class of an endpoint's error.
+#[derive(Clone, Copy, Debug)]
+enum Cause {
+    Unreachable,
+    Redirect,
+    Answer(WriteAnswer),
+    Other,
+}
+
+impl Cause {
+    /// `message` completes a sentence that begins with the endpoint's name.
+    fn of(message: &str) -> Cause {
+        let begins = |all: &[&str]| all.iter().any(|it| message.starts_with(it));
+        match WriteAnswer::of_message(message) {
+            Some(answer) if status_code(message) >= Some(400) => Cause::Answer(answer),
+            _ if begins(&["can't be reached", "does not answer"]) => Cause::Unreachable,
+            _ if begins(&["redirects"]) => Cause::Redirect,
+            _ => Cause::Other,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        let Cause::Answer(WriteAnswer { meaning, .. }) = self else {
+            return if matches!(self, Cause::Redirect) { "redirect" } else { OUTAGE };
+        };
+        match meaning {
+            Meaning::Failed => OUTAGE,
+            Meaning::Denied => "denied",
+            Meaning::NotFound => "not found",
+            Meaning::RateLimit | Meaning::OverBurst => "rate limit",
+            Meaning::SeriesLimit => "series limit",
+            Meaning::TooLarge => "too large",
+            Meaning::UnknownVersion => "unknown version",
+            // One backlog gets these in turn, depending on each request's first bad sample.
+            Meaning::TooOld | Meaning::BeyondMaxAge | Meaning::Conflict => "too old",
+            Meaning::TooNew => "too new",
+            Meaning::Taken
+            | Meaning::NotElected
+            | Meaning::Rejected
+            | Meaning::ResultTooLarge
+            | Meaning::RangeTooLong => "rejected",
+        }
+    }
+
+    fn predicate(self) -> &'static str {
+        match self {
+            Cause::Unreachable => "is down",
+            Cause::Redirect => "is redirecting",
+            Cause::Other => Kind::Endpoint.wording().predicate,
+            Cause::Answer(answer) => match (answer.meaning, answer.status) {
+                (Meaning::RateLimit, _) => "is rate limiting",
+                (Meaning::SeriesLimit, _) => "is at its limit of series",
+                (_, WriteStatus::Denied) => "is denying access",
+                (_, WriteStatus::Failed) => "is failing",
+                _ => "is rejecting requests",
+            },
+        }
+    }
+
+    fn remedy(self) -> &'static str {
+        match self {
+            Cause::Unreachable => {
+                "Check that the storage is running, and reachable at this endpoint's URL."
+            }
+            Cause::Redirect => "Configure the URL that it redirects to.",
+            Cause::Answer(answer) => answer.meaning.remedy(),
+            Cause::Other => Kind::Endpoint.wording().remedy,
+        }
+    }
+}
+
+/// Names the problem behind an endpoint's error, alike on all nodes.
+pub(super) fn problem(storage: &str, message: &str) -> String {
+    format!("{STORAGE} {storage}: {}", Cause::of(message).name())
+}
+
+/// Returns whether a problem is that some storage is down or failing.
+pub fn is_outage(problem: Option<&str>) -> bool {
+    let parts = problem.and_then(|it| it.strip_prefix(STORAGE)?.rsplit_once(": "));
+    parts.is_some_and(|(_, cause)| cause == OUTAGE)
+}
+
+pub(super) fn all(snapshot: &Snapshot) -> Vec<Finding> {
+    let (Snapshot { storages, queues, losses, time, .. }, mut all) = (snapshot, Vec::new());
+    for storage in storages {
+        let (aside, waiting): (Vec<_>, Vec<_>) =
+            storage.waiting.iter().partition(|it| it.waiting.place == WaitingPlace::SetAside);
+        all.extend(missing_address(storage));
+        all.extend(outage(storage, waiting, &aside, snapshot));
+        all.extend(aside.iter().map(|it| set_aside(storage, it, *time)));
+        all.extend(rejection(storage, losses, *time));
+        all.extend(credentials(storage, time.now));
+    }
+    all.extend(queues.iter().filter_map(removed_queue));
+    all.extend(queues.iter().filter_map(|it| queue_behind(it, time.unix_now)));
+    all
+}
+
+/// Reports that the endpoint's host name has not been resolved.
+pub(super) fn missing_address(Storage { name, has_address, .. }: &Storage) -> Option<Finding> {
+    (!has_address).then(|| {
+        let text = format!("the host name of storage '{name}' can't be resolved");
+        Kind::NoAddress.found(text).of("storage", name).part_of(problem(name, "can't be reached"))
+    })
+}
+
+fn error(Storage { name, .. }: &Storage, message: &str) -> Finding {
+    let (cause, text) = (Cause::of(message), format!("storage '{name}' {message}"));
+    let mut found = Kind::Endpoint.found(text).of("storage", name).remedy(cause.remedy());
+    (found.key.cause, found.predicate) = (cause.name(), cause.predicate());
+    found.part_of(problem(name, message))
+}
+
+fn status_code(message: &str) -> Option<u16> {
+    split_message(message).map(|it| it.0)
+}
+
+/// Reports the endpoint's latest error, and who waits for it.
+fn outage(
+    storage: &Storage,
+    mut waiting: Vec<&WaitingSender>,
+    aside: &[&WaitingSender],
+    snapshot: &Snapshot,
+) -> Option<Finding> {
+    let time = snapshot.time;
+    let last = storage.last_error.as_deref();
+    let last = last.filter(|last| aside.iter().all(|it| it.waiting.message != last.1));
+    waiting.sort_by_key(|it| it.waiting.since);
+    let Some(oldest) = waiting.first().map(|it| &it.waiting) else {
+        return last.map(|it| error(storage, &it.1).happened(time.unix_at(it.0)));
+    };
+    let since = start_of(oldest, storage, snapshot);
+    let mut found = Finding { since: Some(since), ..error(storage, &oldest.message) };
+    let is_other = |it: &&(Millis, String)| it.1 != oldest.message && time.now.since(it.0) < QUIET;
+    found.text.extend(last.filter(is_other).map(|it| format!(". It also {}", it.1)));
+    for one in waiting.iter().take(WAITING_NAMED_MAX) {
+        found.text += &format!(". {}", sentence(one, time));
+    }
+    // One replica may wait in two places, so the others need not be other replicas.
+    if waiting.len() > WAITING_NAMED_MAX {
+        found.text += ". Further requests are waiting too";
+    }
+    // Once the endpoint answers again, the time of waiting no longer counts against it.
+    let ended = last.filter(|_| storage.has_answered_since);
+    if ended.map_or(time.unix_now, |it| time.unix_at(it.0)) >= since.after(STALLED_AFTER) {
+        found.severity = Severity::Missing;
+    }
+    found.remedy += match oldest.place {
+        WaitingPlace::Queue => " The disk queue keeps the data meanwhile.",
+        // Prometheus drops a request after any 4xx.
+        _ if matches!(status_code(&oldest.message), Some(400..500)) => "",
+        _ => " Prometheus keeps unsent data for about 2 h, and catches up afterwards.",
+    };
+    if oldest.place == WaitingPlace::Queue && may_blame_request(&oldest.message) {
+        found.remedy += " If the storage will never accept this request, drop it with:";
+        found.command = Some(skip_command(storage));
+    }
+    Some(found)
+}
+
+/// Returns since when the oldest waiting request has been failing. A timeout shows only at its end, and
+/// a node that has taken over finds an outage that the former leader had reported.
+fn start_of(oldest: &Waiting, storage: &Storage, snapshot: &Snapshot) -> UnixMillis {
+    let is_timeout = oldest.message.starts_with(READ_TIMEOUT);
+    let since = if is_timeout { oldest.since.before(storage.timeout) } else { oldest.since };
+    let gone = snapshot.cluster.gone.iter().filter(|it| {
+        Cause::of(&oldest.message).name() == OUTAGE
+            && since <= it.unix_at.after(SENDER_RETRIES_WITHIN)
+    });
+    let reported = gone.flat_map(|it| &it.outages).filter(|(name, _)| *name == storage.name);
+    reported.map(|(_, start)| *start).fold(since, UnixMillis::min)
+}
+
+/// Says in one sentence whose requests wait, where, and since when.
+fn sentence(WaitingSender { waiting, names }: &WaitingSender, time: Time) -> String {
+    let sender = match names {
+        Some((group, name)) => format!("'{}' in {}", name.escape_debug(), describe_group(group)),
+        None => format!("{} (not seen since the start)", waiting.source),
+    };
+    let (requests, since) = (counted(waiting.requests, "request"), time.local(waiting.since));
+    match waiting.place {
+        WaitingPlace::Source => format!("Replica {sender} has been retrying since {since}"),
+        WaitingPlace::Hold => {
+            format!("Samples of replica {sender} have been buffered since {since}")
+        }
+        WaitingPlace::Queue => {
+            format!(
+                "A request of replica {sender} has been at the front of the queue since {since}"
+            )
+        }
+        WaitingPlace::SetAside => {
+            format!("The queue has set aside {requests} of replica {sender} since {since}")
+        }
+    }
+}
+
+/// Returns whether an endpoint's error may be about one request. In a plain outage, a skip would only lose data.
+fn may_blame_request(message: &str) -> bool {
+    message.starts_with(READ_TIMEOUT)
+        || status_code(message).is_some_and(|it| ![429, 502, 503, 504].contains(&it))
+}
+
+fn skip_command(storage: &Storage) -> String {
+    format!("highlander ctl skip --endpoint {}", shell_word(&storage.name))
+}
+
+fn set_aside(storage: &Storage, sender: &WaitingSender, time: Time) -> Finding {
+    let Waiting { message, since, .. } = &sender.waiting;
+    let mut found = error(storage, message).aspect(sender.key());
+    found.text += &format!(". {}", sentence(sender, time));
+    found.remedy += " The requests are then sent. To drop them instead, run:";
+    let command = format!("{} --source {} --all", skip_command(storage), sender.key());
+    let is_stalled = time.unix_now >= since.after(STALLED_AFTER);
+    let severity = if is_stalled { Severity::Missing } else { Severity::Wrong };
+    Finding { severity, since: Some(*since), ..found.command(command) }
+}
+
+/// Reports the latest final rejection. One that has cost no sample, as of metadata, is a note.
+fn rejection(storage: &Storage, losses: &[ListedLoss], time: Time) -> Option<Finding> {
+    let (at, message) = storage.last_rejection.as_deref()?;
+    let happened = time.unix_at(*at);
+    let found = error(storage, message).happened(happened);
+    let is_its = |ListedLoss { loss, .. }: &ListedLoss| {
+        (loss.cause, loss.endpoint.as_ref()) == (LossCause::Rejected, Some(&storage.name))
+            && loss.noted >= Some(happened.before(QUIET))
+    };
+    let meaning = WriteAnswer::of_message(message).map_or(Meaning::Rejected, |it| it.meaning);
+    if losses.iter().any(is_its) {
+        let remedy = format!("{} Prometheus does not retry these requests.", meaning.remedy());
+        let found = found.remedy(remedy).aspect("samples");
+        return Some(Finding { predicate: "is rejecting samples", ..found });
+    }
+    // A note says what was assumed of a conflict's samples.
+    (meaning != Meaning::Conflict).then(|| {
+        let remedy = "No sample is known to be lost: such a request may hold only metadata.";
+        let found = found.remedy(remedy).aspect("others");
+        Finding { predicate: "is rejecting requests", severity: Severity::Note, ..found }
+    })
+}
+
+fn credentials(storage: &Storage, now: Millis) -> impl Iterator<Item = Finding> {
+    let of_issuer = storage.issuer_error.as_ref().map(|message| {
+        error(storage, message).aspect("issuer").remedy("Check the issuer of its tokens.")
+    });
+    // A certificate and its key may be replaced some seconds apart.
+    let of_files = storage.files_error.as_ref();
+    let of_files = of_files.filter(|it| now.since(it.0) >= REFUSALS_REPORTED_AFTER).map(|it| {
+        let found = error(storage, &format!("keeps its old secrets: {}", it.1));
+        found.aspect("files").remedy("Correct that file. It is read again within seconds.")
+    });
+    // The old credentials may still work, so this is no outage.
+    let all = of_issuer.into_iter().chain(of_files);
+    all.map(|it| Finding { predicate: "is without new credentials", problem: None, ..it })
+}
+
+fn removed_queue(Queue { storage, is_dir_removed, .. }: &Queue) -> Option<Finding> {
+    is_dir_removed.then(|| {
+        let text = format!("the files of the disk queue for storage '{storage}' were removed");
+        let found = Kind::Endpoint.found(text).of("the queue for storage", storage).aspect("queue");
+        found.remedy("Restart Highlander once that queue is empty.")
+    })
+}
+
+fn queue_behind(Queue { storage, oldest, .. }: &Queue, now: UnixMillis) -> Option<Finding> {
+    let oldest = oldest.filter(|it| now >= it.after(QUEUE_BEHIND_AFTER))?;
+    let minutes = now.0.saturating_sub(oldest.0) / 60_000;
+    let text = format!("the disk queue for storage '{storage}' is {minutes}m behind");
+    Some(Kind::QueueBehind.found(text).of("the queue for storage", storage))
+}
