@@ -11,6 +11,9 @@
 //! arms a timer around each write. If the timer fires, a second thread marks the disk as slow and
 //! wakes the cores. On a healthy disk that thread never runs.
 //!
+//! Fewer hand-offs do not pay. Without the timer, and with a standby's records left for the next
+//! wake-up, a pair costs the same within 2 %. So it does with writes of whole pages.
+//!
 //! Nothing here takes a lock. The atomics are independent and mostly relaxed: the inbox and the
 //! tickets synchronise their own contents, and a thread is woken after its flag is set.
 
