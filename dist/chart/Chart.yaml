@@ -2,5 +2,5 @@ apiVersion: v2
 name: highlander
 description: Highly available reverse proxy for Prometheus remote_write. The storage gets each scrape that any replica had, once.
 type: application
-version: 1.2.0
-appVersion: 1.2.0
+version: 1.3.0
+appVersion: 1.3.0
