@@ -524,6 +524,7 @@ fn a_label_that_thanos_turns_into_the_tenant_is_named_by_a_flag() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn the_offered_repair_has_the_storages_password_wherever_the_node_takes_it_from() {
     const LOGIN: &str = "Authorization: Basic YW5uOnNlY3JldA==\r\n";
     let (now, hole) = (|| highlander::runtime::clock::unix_now().0, BEGIN / 15 * 15 + 600);
@@ -531,10 +532,12 @@ fn the_offered_repair_has_the_storages_password_wherever_the_node_takes_it_from(
     let (replica, password) = (Server::of(up()).start(), temp_file("secret"));
     let password_file = password.display().to_string();
     for (has_file, has_own_login) in [(false, false), (false, true), (true, false), (true, true)] {
-        let (server, writes) = (Server { hole, ..Server::of(up()) }, AtomicU32::new(0));
+        let [before, after] = [hole, 0].map(|hole| Server { hole, ..Server::of(up()) });
+        let writes = AtomicU32::new(0);
         let storage = Endpoint::start(move |got| {
             let status = match (got.head.contains(LOGIN), got.head.contains(" /api/v1/write")) {
-                (true, false) => return server.answer(got),
+                (true, false) if writes.load(Ordering::SeqCst) > 1 => return after.answer(got),
+                (true, false) => return before.answer(got),
                 (true, true) if writes.fetch_add(1, Ordering::SeqCst) == 0 => 413,
                 (true, true) => 204,
                 (false, _) => 401,
@@ -574,6 +577,7 @@ fn the_offered_repair_has_the_storages_password_wherever_the_node_takes_it_from(
             .replace(" --replica URL", "");
         let (output, got) = (run_in_shell(&line), storage.got());
         let writes = got.iter().filter(|it| it.head.contains(" /api/v1/write")).count();
+        assert!(output.status.success(), "{line}: {output:?}");
         assert!(writes > 1 && got.iter().all(|it| it.head.contains(LOGIN)), "{line}: {output:?}");
     }
 }
