@@ -7,7 +7,7 @@ use super::inherited::RecordOrigin::OtherNode;
 use super::*;
 use crate::base::limits::LOW_MARK_SLACK;
 use crate::election::group_state::GroupRegistry;
-use crate::election::group_view::{Event, NodeRole};
+use crate::election::group_view::{Event, NodeRole, PriorLead};
 use crate::election::mirror_state::MirrorReach;
 use crate::election::source::{GroupName, SourceName, Weight};
 use crate::election::thread_settings::ThreadSettings;
@@ -170,4 +170,31 @@ fn a_new_leader_does_not_get_a_second_sample_of_a_round_below_the_low_mark() {
         let batch = ledger.poll_transfer(at(20)).expect("the leader has started since");
         assert_eq!(batch.requests.len(), requests, "{case}");
     }
+}
+
+#[test]
+fn a_resting_ledger_is_due_when_its_wait_for_an_unheard_source_ends() {
+    let (mut ledger, counters) = (mirror(), Counters::default());
+    let (group, source) = (ledger.group.clone(), ledger.ranking.sources[0].1.clone());
+    group.on_event(Event::LeadTaken(PriorLead::None), Millis(0));
+    group.on_event(Event::Heard(source.heard()), Millis(0));
+    let mut changes = 0;
+    for tick in 1..3_000 {
+        let now = at(10).now.after(Millis(100 * tick));
+        let (at, before) =
+            (Moment { now, unix_now: UnixMillis(now.0 as i64) }, ledger.ranking.ranked.clone());
+        // Its samples are settled by then, and the wait ends between two reviews.
+        if tick == 2_005 {
+            ledger.on_input();
+            ledger.ranking.await_unheard(now);
+        }
+        // The tick asserts that it was due if it changes the ranking.
+        ledger.on_tick(&counters, at);
+        while let Some(outgoing) = ledger.poll_outgoing(at) {
+            ledger.on_answer(outgoing, Answer::Stored, at);
+        }
+        let rests = ledger.rest(now) > now;
+        changes += usize::from(tick > 2_005 && rests && ledger.ranking.ranked != before);
+    }
+    assert_eq!(changes, 1);
 }
