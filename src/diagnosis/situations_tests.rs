@@ -290,6 +290,11 @@ const SITUATIONS: &[Situation] = &[
     ("scrapes keep failing", |it| it.lack(TargetProblem::Unsteady, false), "replica 'a' in group 'g' is missing targets", &[]),
     ("a new shard is not counted yet", |it| { it.lack(TargetProblem::Absent, false); it.seat().sources[1].is_unplaced = true },
         WELL, &["!incident"]),
+    ("a new shard passes for a third replica", |it| {
+        it.lack(TargetProblem::Absent, false);
+        let third = Source { id: SourceId(3), live_since: Some(second(NOW - 60)), ..it.seat().sources[1].clone() };
+        it.seat().sources.push(third);
+    }, WELL, &["that 'a' lacks"]),
     ("two clocks are ahead", |it| {
         it.seat().sources[0].clock_offset = Some((7_000, ClockBasis::Up));
         it.seat().sources[1].clock_offset = Some((61_200, ClockBasis::Up));

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::text::counted;
-use crate::base::time::UnixMillis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::snapshot::{Seat, Time};
 use crate::diagnosis::words::describe_group;
 use crate::election::source::SourceId;
@@ -16,6 +16,9 @@ use crate::ledger::reports::survey::{ProblemTarget, SourceSurvey, TargetCount, T
 
 /// Placeholder for a target whose `up` series has not arrived since the problem was noticed.
 pub const UNNAMED_TARGET: &str = "a target whose name is known after its next scrape";
+
+/// The old shards have given up their targets so long after a new one has started.
+const RESHARD_MAX: Millis = Millis(180_000);
 
 /// Targets that another replica has, but one source lacks or scrapes only intermittently.
 pub struct Lack<'s> {
@@ -80,13 +83,18 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
     };
     // A new shard shares a seat with the others until its series are counted.
     let may_be_shards = seat.sources.iter().any(|it| it.is_unplaced && !it.is_lost);
+    // In a reshard it even passes for a replica of the shard that still has its targets.
+    let live = || seat.sources.iter().filter(|it| !it.is_lost);
+    let newcomers =
+        live().filter(|it| it.live_since.is_some_and(|it| time.now.since(it) < RESHARD_MAX));
+    let is_resharding = live().count() > 2 && newcomers.count() > 0;
     let sentence = |Lack { source, text, worst, .. }| {
         let named = Vec::from_iter(worst.iter().take(2).map(target));
         let colon = if named.is_empty() { "" } else { ": " };
         let text = format!("in {}, {text}{colon}{}", describe_group(&seat.name), named.join("; "));
         let is_unsteady = worst.iter().all(|it| it.lack == TargetProblem::Unsteady);
         let is_chance = worst.iter().all(|it| it.may_be_chance);
-        let severity = if is_chance { Severity::Note } else { Severity::Wrong };
+        let severity = if is_chance || is_resharding { Severity::Note } else { Severity::Wrong };
         let found = Kind::LackingTargets.found(text).of("replica", &source).aspect(is_unsteady);
         let timing = if may_be_shards { Timing::ONLY_IF_OPEN } else { found.timing };
         Finding { severity, timing, ..found.unless_outage() }
