@@ -49,7 +49,7 @@ pub fn of(state: &AdminState, loss: &Loss) -> (String, String) {
         is_labelled: (state.ledgers.context.values.all.lock_blocking().groups)
             .is_own(&first_seat.tenant, &first_seat.group),
         replicas: sources.len(),
-        login: sources.first().map(|it| it.credentials.authorization()).unwrap_or_default(),
+        login: sources.iter().find_map(|it| it.credentials.current()).unwrap_or_default()[0],
     };
     offer(&state.repair_settings.load(), loss, &first_seat.labels(), &senders)
 }

@@ -75,9 +75,9 @@ impl CredentialLog {
         self.0.store(Arc::new(Some(next)));
     }
 
-    /// Returns the kind and the owner of the source's latest `Authorization`.
-    pub fn authorization(&self) -> Fingerprint {
-        self.0.load().map_or(Fingerprint::Absent, |[authorization, ..]| authorization.current)
+    /// Returns the source's latest credentials, `Authorization` first. `None` before its first request.
+    pub fn current(&self) -> Option<Fingerprints> {
+        self.0.load().map(|all| all.map(|it| it.current))
     }
 
     /// Lists the headers in which the credentials of two sources differ.

@@ -100,7 +100,7 @@ impl Attempt {
         }
     }
 
-    /// Counts each response as a failure, as for a 404 that its sender would wait out.
+    /// Counts each response as a failure, as for a 401 or 404 that its sender would wait out.
     #[must_use]
     pub fn as_outage(self) -> Attempt {
         Attempt { answer: Attempt::UNSENT.answer, failed: self.asked, ..self }

@@ -32,7 +32,7 @@ use crate::wire::http::answer::AnswerHead;
 use crate::wire::http::meaning::WriteStatus;
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::HeadForm;
-use crate::wire::http::user_agent::is_retried;
+use crate::wire::http::user_agent::{is_denial_retried, is_retried};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// The combined result of sending one request to all endpoints.
@@ -88,9 +88,13 @@ pub async fn send(
         // Boxed to keep the future of the single-endpoint case small.
         None => Box::pin(send_to_each(core, &config, group, request, retry_owner)).await,
     };
-    if let (Answer::Denied, Ok(Some((_, answer)))) = (result.attempt.answer, &result.answer)
-        && is_route_down(core, group, request, answer.status)
-    {
+    let is_outage = match (result.attempt.answer, &result.answer) {
+        (Answer::Denied, Ok(Some((_, it)))) => is_denial_an_outage(core, group, request, it.status),
+        // Another endpoint has taken it, so no replica may fill in. Only the retry can reach the rest.
+        (Answer::Rejected, Ok(Some((_, it)))) => is_denial_retried(request.head(), it.status),
+        _ => false,
+    };
+    if is_outage {
         result.attempt = result.attempt.as_outage();
     }
     if let Some(due_answer) = due_answer {
@@ -99,19 +103,22 @@ pub async fn send(
     result
 }
 
-/// Returns whether a 404 is an outage for this request: its sender would wait for the route to
-/// return, and no replica has another URL by which it could fill in.
-pub fn is_route_down(
+/// Returns whether a 401, 403 or 404 is an outage for this request: its sender would wait that out,
+/// and no replica has another URL or login by which it could fill in.
+pub fn is_denial_an_outage(
     core: &Core,
     seat: &Arc<GroupState>,
     request: &WriteRequest,
     status: u16,
 ) -> bool {
-    status == 404 && is_retried(request.head(), status) && {
+    is_denial_retried(request.head(), status) && {
         let seats = core.groups.seats_of(&core.groups.first_seat(seat));
-        let sources = seats.iter().flat_map(|it| it.sources().all.clone());
-        let all = Vec::from_iter(sources.flat_map(|it| it.destinations.recent(core.now())));
+        let sources = Vec::from_iter(seats.iter().flat_map(|it| it.sources().all.clone()));
+        let all = Vec::from_iter(sources.iter().flat_map(|it| it.destinations.recent(core.now())));
+        let mut logins = sources.iter().filter_map(|it| it.credentials.current());
+        let first = logins.next();
         all.iter().all(|it| all[0].differences(it).into_iter().next().is_none())
+            && (status == 404 || logins.all(|it| Some(it) == first))
     }
 }
 

@@ -17,7 +17,7 @@ use crate::ledger::group_ledger::{Answer, DenialTimeout};
 use crate::ledger::io::driver::{LedgerDriver, Outgoing};
 use crate::ledger::io::registry::{LedgerAgenda, LedgerHandle};
 use crate::proxy::core::{Core, LedgerTask, ReaderPlace};
-use crate::proxy::fan_out::{Boxed, expect_duplicates, is_route_down, join_all};
+use crate::proxy::fan_out::{Boxed, expect_duplicates, is_denial_an_outage, join_all};
 use crate::proxy::journaling::{self, record_sending};
 use crate::proxy::queueing::{Appender, Queueing};
 use crate::runtime::metrics::Counter;
@@ -263,7 +263,7 @@ async fn send_to_one(
     let unfinished = core.failed_replays.change(group, core.now(), |it| it.unfinished.remove(&key));
     let mut redelivery = unfinished.map_or_else(|| Redelivery::of(request.clone()), |it| it.1);
     let (tried, now) = (redelivery.try_once(to).await, core.now());
-    let is_outage = |code| is_route_down(core, seat, request, code);
+    let is_outage = |code| is_denial_an_outage(core, seat, request, code);
     let is_denied =
         tried.as_ref().is_err_and(|it| it.is_denied() && !it.code.is_some_and(is_outage));
     let denied_for =

@@ -20,6 +20,7 @@ use crate::wire::http::answer::{AnswerFraming, AnswerHead, RequestMethod};
 use crate::wire::http::body::Chunks;
 use crate::wire::http::head::{Persistence, Version};
 use crate::wire::http::reply::{self, MISDIRECTED, Refusal};
+use crate::wire::http::user_agent::is_denial_retried;
 use crate::wire::remote_write::announcement::Intent;
 use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::protocol::Protocol;
@@ -104,7 +105,13 @@ impl SourceConn {
             self.count(Counter::Forwarded, Counter::ForwardedBytes, body_bytes);
             return self.answer_write((request, write), counts, RequestOutcome::Forwarded).await;
         };
-        self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await
+        let is_waited_out = is_denial_retried(write.head(), answer.status);
+        let answered = self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await;
+        // Its backoff must not pass for its death.
+        if is_waited_out {
+            self.resolver.on_answered(SenderReaction::Retry);
+        }
+        answered
     }
 
     /// Responds with 204. For remote write 2.0 it reads the `counts` from the body if they are not

@@ -11,6 +11,11 @@ pub fn is_retried(head: &[u8], status: u16) -> bool {
         && header_values(head, b"user-agent").any(|it| it.starts_with(b"vmagent"))
 }
 
+/// Returns whether the status is a 401, 403 or 404 that this sender waits out, as it would a 5xx.
+pub fn is_denial_retried(head: &[u8], status: u16) -> bool {
+    status != 429 && is_retried(head, status)
+}
+
 /// Returns whether a sender keeps no database of its own. A Prometheus in agent mode does not say so.
 pub fn is_agent(headers: &[Header<'_>]) -> bool {
     const AGENTS: [&str; 6] =

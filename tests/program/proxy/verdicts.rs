@@ -2,10 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use highlander::admin::state::AdminState;
 use highlander::cli::Cli;
 use highlander::election::io::state_file::StateFile;
 
 use crate::proxy::evidence::*;
+use crate::proxy::fan::{config, stanza};
 use crate::proxy::handover::{long_ago_ms, now_ms};
 use crate::proxy::storage::*;
 use crate::support::*;
@@ -172,6 +174,34 @@ fn a_404_is_a_loss_only_if_its_sender_drops_the_request() {
         assert_eq!(server.push(0).status, 404);
         rig.await_wrong(&["404"]);
         assert_eq!(losses(&rig), expected);
+    }
+}
+
+#[test]
+fn a_401_that_vmagent_waits_out_is_an_outage_in_which_nothing_is_given_up() {
+    for has_healthy_storage in [false, true] {
+        let ((storage, status), other) =
+            (switched_storage("no"), Storage::start(|_| Verdict::take()));
+        let all = [&storage, &other].map(|it| stanza(&it.endpoint, "", &[]));
+        let proxy = Proxy::run(config("epoll", &all[..=usize::from(has_healthy_storage)], |cli| {
+            never_lost(cli);
+            cli.admin = Some("127.0.0.1:0".into());
+        }));
+        let rig = Rig { proxy, folder: Folder::new() };
+        let mut pair = Server::pair(&rig, long_ago_ms());
+        pair.iter_mut().for_each(|it| it.lines = "User-Agent: vmagent\r\n");
+        play(&mut pair, 0..5);
+        status.store(401, Ordering::Relaxed);
+        assert_eq!(pair[0].push(5).status, 401);
+        play(&mut pair[1..], 5..9);
+        let AdminState { groups, ledgers, .. } = &*rig.proxy.running.admin_state;
+        let group = groups.all().values().next().cloned().expect("there is one");
+        until("it is an outage", || ledgers.status(&group).endpoint_health.is_outage());
+        assert!(group.sources().all.iter().any(|it| it.presence().refused), "it will retry");
+        status.store(0, Ordering::Relaxed);
+        play(&mut pair[..1], 5..9);
+        until("each round is stored", || storage.times("work").len() == 9);
+        assert_eq!(losses(&rig), [""; 0]);
     }
 }
 
