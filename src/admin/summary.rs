@@ -176,7 +176,7 @@ impl Summary<'_> {
 
 /// Words the amount of lost data as the start of a sentence, as in "Up to 12 samples are".
 fn describe_loss_amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
-    use LossCause::{Denied, Refused, Rejected, Throttled, TurnedAway};
+    use LossCause::{Denied, Refused, Rejected, Throttled, TurnedAway, Undelivered};
     if samples == 0 && requests == 0 {
         return "Some scrapes are".into();
     }
@@ -187,8 +187,10 @@ fn describe_loss_amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
         .any(|it| matches!(it.cause, Rejected | Denied | Throttled | TurnedAway | Refused));
     let parts =
         [(samples, "sample"), (requests, "request")].into_iter().filter(|(count, _)| *count > 0);
-    let parts: Vec<String> = parts.map(|(count, unit)| counted(count, unit)).collect();
-    let verb = if samples.saturating_add(requests) == 1 { "is" } else { "are" };
+    let mut parts: Vec<String> = parts.map(|(count, unit)| counted(count, unit)).collect();
+    parts
+        .extend(lost.iter().any(|it| it.cause == Undelivered).then(|| "some whole scrapes".into()));
+    let verb = if samples.saturating_add(requests) == 1 && parts.len() == 1 { "is" } else { "are" };
     format!("{}{} {verb}", if is_bound { "Up to " } else { "" }, parts.join(" and "))
 }
 
@@ -244,6 +246,11 @@ mod tests {
                 vec![loss(LossCause::Late, 5, 25)],
                 Report::default(),
                 "No loss is known from the last 24 hours",
+            ),
+            (
+                vec![loss(LossCause::Late, 1, 2), loss(LossCause::Undelivered, 0, 2)],
+                Report::default(),
+                "1 sample and some whole scrapes are missing from the last 24 hours",
             ),
             (
                 vec![loss(LossCause::Late, 1, 2)],

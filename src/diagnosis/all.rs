@@ -1,6 +1,6 @@
 //! The two questions that the admin listener asks: what is wrong, and why the node is not ready.
 
-use crate::diagnosis::snapshot::{Seat, Snapshot};
+use crate::diagnosis::snapshot::{Seat, Snapshot, Storage};
 use crate::diagnosis::{
     causes, cluster, command, discards, flow, losses, memory, node, refusals, replicas, senders,
     storage, targets,
@@ -29,8 +29,18 @@ pub fn findings(snapshot: &Snapshot) -> Vec<Finding> {
     all
 }
 
+/// Returns how the storage responds to a group. A ledger that sends nothing can't tell, so it goes by
+/// the other groups' requests, or by the leader's report.
+fn health_for(seat: &Seat, Snapshot { storages, cluster, .. }: &Snapshot) -> EndpointHealth {
+    let is_down = || storages.iter().any(Storage::is_down) || !seat.is_led() && cluster.has_outage;
+    match seat.ledger.endpoint_health {
+        EndpointHealth::Well if is_down() => EndpointHealth::Down,
+        health => health,
+    }
+}
+
 fn of_seat(seat: &Seat, snapshot: &Snapshot) -> Vec<Finding> {
-    let (time, health) = (snapshot.time, snapshot.health_for(seat));
+    let (time, health) = (snapshot.time, health_for(seat, snapshot));
     let mut all = Vec::from_iter(memory::too_many_series(seat));
     all.extend(flow::slow_failover(seat, health, time));
     all.extend(flow::promoted_refusal(seat, health, snapshot.gap_wait, time));

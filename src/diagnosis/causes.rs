@@ -33,6 +33,10 @@ pub fn link(all: &mut [Finding], snapshot: &Snapshot) {
         (queue.key.kind == Kind::QueueBehind).then_some(())?;
         problem_of(&|it| is_storage(it) && it.key.name == queue.key.name)
     }));
+    let refused_logins =
+        all.iter().filter(|it| it.key.kind == Kind::LoginFailed && is_within(it, CATCH_UP));
+    let refused_logins = Vec::from_iter(refused_logins.map(|it| it.text.clone()));
+    all.iter_mut().for_each(|it| link_login(it, &refused_logins));
     for (found, of_queue) in all.iter_mut().zip(of_queues) {
         let cause = match found.problem.as_deref() {
             Some(STORAGE) => storage.clone(),
@@ -45,4 +49,20 @@ pub fn link(all: &mut [Finding], snapshot: &Snapshot) {
             found.timing = Timing::ONLY_IF_OPEN;
         }
     }
+}
+
+/// Lets a standby that pushes with a wrong password not pass for one that is down.
+fn link_login(found: &mut Finding, refused_logins: &[String]) {
+    let is_named =
+        |text: &String| text.contains(&format!("standby '{}'", found.key.name.escape_debug()));
+    match found.key.kind {
+        Kind::LoginFailed => {}
+        Kind::LostStandby if refused_logins.iter().any(is_named) => {
+            let wording = Kind::LoginFailed.wording();
+            found.text = found.text.replacen("has sent nothing", "has had nothing accepted", 1);
+            (found.predicate, found.remedy) = (wording.predicate, wording.remedy.into());
+        }
+        _ => return,
+    }
+    found.problem = Some("login".into());
 }

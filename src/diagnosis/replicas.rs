@@ -22,7 +22,8 @@ pub fn flapping(seat: &Seat) -> Option<Finding> {
         _ => format!("Highlander fails over again and again between {sources} in {place}"),
     };
     let has = |cause| flapping.causes.contains(&cause);
-    let remedy = if has(Cause::Coverage) {
+    // Each failover for coverage is followed by a failback for the weight.
+    let remedy = if flapping.causes.iter().filter(|it| **it == Cause::Coverage).count() > 1 {
         "One of them keeps losing many of its series. Look for failing scrapes on its /targets page, \
          or lower --min-coverage."
     } else if has(Cause::Lag) {

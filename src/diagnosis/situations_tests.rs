@@ -145,7 +145,8 @@ impl Snapshot {
 
     fn flap(&mut self, names: &[&str], cause: Cause) {
         let sources = names.iter().map(|it| (*it).to_owned()).collect();
-        self.seat().flapping = Some(SeatFlapping { sources, causes: vec![cause] });
+        self.seat().flapping =
+            Some(SeatFlapping { sources, causes: vec![cause, Cause::Coverage, cause] });
     }
 
     fn lack(&mut self, lack: TargetProblem, may_be_chance: bool) {
@@ -225,6 +226,14 @@ const SITUATIONS: &[Situation] = &[
         it.storages[0].last_error = Some(it.error("answers 401"));
         it.lose(LossCause::Denied, "answers 401: ");
     }, "samples are being lost", &["answers 401. Check the credentials", "!401:", "!413"]),
+    ("a new password is wrong", |it| it.storages[0].last_error = Some(it.error("denies the new credentials from its files")),
+        "storage 's' is denying the new credentials", &["Correct the file"]),
+    ("an outage that this ledger has not met", |it| { it.wait(WaitingPlace::Source, NOW, "answers 503"); it.hold_back(Hindrance::Gap) },
+        "storage 's' is failing", &["!is accepting"]),
+    ("a standby has a wrong password", |it| {
+        it.lose_standby(NOW - 40);
+        it.errors.push((Kind::LoginFailed, it.error("standby 'b' can't fill in")));
+    }, "replica 'b' in group 'g' is using a wrong password", &["!is running", "!has sent nothing"]),
     ("a rejection", |it| {
         it.storages[0].last_rejection = Some(it.error("answers 400: too old"));
         it.lose(LossCause::Rejected, "answers 400: too old");
@@ -353,6 +362,16 @@ fn a_401_after_an_outage_is_another_incident_though_the_same_request_waits() {
         _ => it.wait(WaitingPlace::Queue, NOW, "answers 401"),
     };
     assert_eq!(spans(change), [(0, Some(29)), (29, None)]);
+}
+
+#[test]
+fn a_denial_stays_one_incident_while_requests_are_set_aside_and_ends_with_them() {
+    let change = |it: &mut Snapshot, passed| match passed {
+        0..10 => it.wait(WaitingPlace::Queue, NOW, "answers 404"),
+        10..60 => it.wait(WaitingPlace::SetAside, NOW, "answers 404"),
+        _ => it.storages[0].last_error = Some(Arc::new((second(NOW + 59), "answers 404".into()))),
+    };
+    assert_eq!(spans(change), [(0, Some(59)); 2]);
 }
 
 #[test]

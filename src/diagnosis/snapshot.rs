@@ -15,7 +15,7 @@ use crate::incidents::finding::Reach;
 use crate::incidents::kind::Kind;
 use crate::incidents::loss::Loss;
 use crate::ledger::reports::status::LedgerStatus;
-use crate::ledger::state::flow::{EndpointHealth, PromotedFlow};
+use crate::ledger::state::flow::PromotedFlow;
 use crate::sender::doubt::Doubt;
 use crate::upstream::waiting::Waiting;
 use crate::wire::http::reply::Refusal;
@@ -194,16 +194,6 @@ pub struct Source {
     pub other_credentials: Vec<&'static str>,
     /// The parts of its URLs that reach a storage, and differ from the promoted source's.
     pub other_destination: Vec<Difference>,
-}
-
-impl Snapshot {
-    /// Returns how the storage responds to a group. Only the leader sends, so another node goes by its report.
-    pub fn health_for(&self, seat: &Seat) -> EndpointHealth {
-        match !seat.is_led() && self.cluster.has_outage {
-            true => EndpointHealth::Down,
-            false => seat.ledger.endpoint_health,
-        }
-    }
 }
 
 impl Time {

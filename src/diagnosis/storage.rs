@@ -32,6 +32,8 @@ enum Cause {
     Unreachable,
     Redirect,
     Answer(WriteAnswer),
+    /// It takes only the former credentials.
+    NewSecrets,
     Other,
 }
 
@@ -43,13 +45,18 @@ impl Cause {
             Some(answer) if status_code(message) >= Some(400) => Cause::Answer(answer),
             _ if begins(&["can't be reached", "does not answer"]) => Cause::Unreachable,
             _ if begins(&["redirects"]) => Cause::Redirect,
+            _ if begins(&["denies the new credentials"]) => Cause::NewSecrets,
             _ => Cause::Other,
         }
     }
 
     fn name(self) -> &'static str {
-        let Cause::Answer(WriteAnswer { meaning, .. }) = self else {
-            return if matches!(self, Cause::Redirect) { "redirect" } else { OUTAGE };
+        let meaning = match self {
+            Cause::Unreachable => return OUTAGE,
+            Cause::Redirect => return "redirect",
+            Cause::NewSecrets => return "new secrets",
+            Cause::Other => return "other",
+            Cause::Answer(answer) => answer.meaning,
         };
         match meaning {
             Meaning::Failed => OUTAGE,
@@ -74,6 +81,7 @@ impl Cause {
         match self {
             Cause::Unreachable => "is down",
             Cause::Redirect => "is redirecting",
+            Cause::NewSecrets => "is denying the new credentials",
             Cause::Other => Kind::Endpoint.wording().predicate,
             Cause::Answer(answer) => match (answer.meaning, answer.status) {
                 (Meaning::RateLimit, _) => "is rate limiting",
@@ -91,6 +99,9 @@ impl Cause {
                 "Check that the storage is running, and reachable at this endpoint's URL."
             }
             Cause::Redirect => "Configure the URL that it redirects to.",
+            Cause::NewSecrets => {
+                "Correct the file with this storage's password or token before the next restart."
+            }
             Cause::Answer(answer) => answer.meaning.remedy(),
             Cause::Other => Kind::Endpoint.wording().remedy,
         }
@@ -100,6 +111,16 @@ impl Cause {
 /// Names the problem behind an endpoint's error, alike on all nodes.
 pub(super) fn problem(storage: &str, message: &str) -> String {
     format!("{STORAGE} {storage}: {}", Cause::of(message).name())
+}
+
+impl Storage {
+    /// Returns whether requests wait because it is down, and it has answered none since.
+    pub(super) fn is_down(&self) -> bool {
+        let is_outage = |WaitingSender { waiting, .. }: &WaitingSender| {
+            waiting.place <= WaitingPlace::Hold && Cause::of(&waiting.message).name() == OUTAGE
+        };
+        !self.has_answered_since && self.waiting.iter().any(is_outage)
+    }
 }
 
 /// Returns whether a problem is that some storage is down or failing.
@@ -114,7 +135,7 @@ pub(super) fn all(snapshot: &Snapshot) -> Vec<Finding> {
         let (aside, waiting): (Vec<_>, Vec<_>) =
             storage.waiting.iter().partition(|it| it.waiting.place == WaitingPlace::SetAside);
         all.extend(missing_address(storage));
-        all.extend(outage(storage, waiting, &aside, snapshot));
+        all.extend(outage(storage, waiting, snapshot));
         all.extend(aside.iter().map(|it| set_aside(storage, it, *time)));
         all.extend(rejection(storage, losses, *time));
         all.extend(credentials(storage, time.now));
@@ -147,12 +168,10 @@ fn status_code(message: &str) -> Option<u16> {
 fn outage(
     storage: &Storage,
     mut waiting: Vec<&WaitingSender>,
-    aside: &[&WaitingSender],
     snapshot: &Snapshot,
 ) -> Option<Finding> {
     let time = snapshot.time;
     let last = storage.last_error.as_deref();
-    let last = last.filter(|last| aside.iter().all(|it| it.waiting.message != last.1));
     waiting.sort_by_key(|it| it.waiting.since);
     let Some(oldest) = waiting.first().map(|it| &it.waiting) else {
         return last.map(|it| error(storage, &it.1).happened(time.unix_at(it.0)));

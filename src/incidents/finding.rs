@@ -204,10 +204,11 @@ impl Finding {
 
 /// Joins the parts of an incident. A node of an earlier release has its remedy in `text`.
 pub fn line(text: &str, remedy: &str, command: Option<&str>) -> String {
+    let stop = if text.ends_with(['.', '?']) { "" } else { "." };
     match (remedy, command) {
         ("", _) => text.into(),
-        (_, None) => format!("{}. {remedy}", text.trim_end_matches('.')),
-        (_, Some(command)) => format!("{}. {remedy} {command}", text.trim_end_matches('.')),
+        (_, None) => format!("{text}{stop} {remedy}"),
+        (_, Some(command)) => format!("{text}{stop} {remedy} {command}"),
     }
 }
 

@@ -207,8 +207,8 @@ fn end_of_other_cause<'i>(
     earlier: impl Iterator<Item = &'i Incident>,
 ) -> Option<UnixMillis> {
     (!key.cause.is_empty()).then_some(())?;
-    let is_other = |Key { kind, name, aspect, cause, .. }: &Key| {
-        (*kind, name, aspect) == (key.kind, &key.name, &key.aspect) && *cause != key.cause
+    let is_other = |Key { kind, name, cause, .. }: &Key| {
+        (*kind, name) == (key.kind, &key.name) && *cause != key.cause
     };
     earlier.filter(|it| is_other(&it.finding.key)).map(|it| it.last).max()
 }
