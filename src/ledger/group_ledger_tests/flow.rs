@@ -246,6 +246,19 @@ fn short_of_memory_the_promoted_source_may_still_send_the_rounds_that_the_fills_
 }
 
 #[test]
+fn short_of_memory_a_series_that_may_have_begun_in_a_gap_neither_waits_nor_gets_its_source_refused()
+{
+    let mut scene = pair();
+    scene.now = Millis(200_000);
+    for (second, room) in [(128, Room::Enough), (144, Room::Short)] {
+        scene.ledger.set_room(room);
+        let samples = [up(second), scraped(7, second), scraped(8, second)];
+        push_backlog_of(&mut scene, A, &samples);
+    }
+    assert_eq!(scene.counts(A).stored - pair().counts(A).stored, 2);
+}
+
+#[test]
 fn a_late_sample_of_the_promoted_source_is_sent_unless_its_round_is_stored() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     scene.elect([true, false]);
