@@ -36,6 +36,8 @@ AFTERMATH, ARRIVAL = 30, 50
 OUTAGE = 150
 # The runbook allows `odd_replica` so many seconds to clear.
 ODD_CLEARS_WITHIN = 12 * 60
+# HighlanderLosses goes on for so many seconds after a loss, and so into the following steps.
+LOSSES_FIRES_FOR = 10 * 60
 # Seconds between two queries of a step that waits for the witness.
 PAUSE = 2
 ADMIN = "--admin 127.0.0.1:9092"
@@ -69,6 +71,7 @@ def play(week, steps):
     began, ended = time.time(), threading.Event()
     threading.Thread(target=week.watch, args=[ended], name=week.name, daemon=True).start()
     since, total, lines, failures = began, collections.Counter(), [], []
+    losses_until = 0
     try:
         for name in steps:
             say(f"== {name}, {time.strftime('%T')}, at a load of {os.getloadavg()[0]:.1f}")
@@ -82,6 +85,10 @@ def play(week, steps):
                 week.run_in_pod(f"highlander verify {STORAGE} {week.replica_flags()} --match "
                                 f"'{{__name__=~\".+\"}}' --from {int(since)} --to {int(until)}")
             unexplained = alerts - ({"odd_replica"} if since < week.odd_until else set())
+            if since < losses_until:
+                unexplained.discard("HighlanderLosses")
+            elif STEPS[name].may_alert and "HighlanderLosses" in alerts:
+                losses_until = time.time() + LOSSES_FIRES_FOR
             if unexplained and not STEPS[name].may_alert:
                 failures.append(f"{name} raises {', '.join(sorted(unexplained))}")
             require(rounds["stored"], "nothing is stored")
