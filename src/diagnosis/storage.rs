@@ -1,7 +1,7 @@
 //! Finds what is wrong with the endpoints and their queues. An outage is one finding, however many
 //! senders wait.
 //!
-//! Each error has a [`Cause`], which gives the incident its key, its headline and its advice. So a
+//! Each error has a `Cause`, which gives the incident its key, its headline and its advice. So a
 //! 401 after an outage is another incident, while a restart's mix of 503s and refused connections is one.
 
 use crate::base::limits::{QUEUE_BEHIND_AFTER, REFUSALS_REPORTED_AFTER, SENDER_RETRIES_WITHIN};
