@@ -405,13 +405,7 @@ impl GroupLedger {
     #[inline(always)]
     fn waits(&self) -> Waits<'_> {
         let LedgerSettings { hold_window, gap_wait, .. } = self.settings;
-        Waits {
-            hold_window,
-            gap_wait,
-            leads_since: self.leads_since,
-            outage: &self.outage,
-            is_memory_short: self.room >= Room::Short,
-        }
+        Waits { hold_window, gap_wait, leads_since: self.leads_since, outage: &self.outage }
     }
 
     /// Collects the state that the deduplication rule needs to decide about one series.

@@ -45,8 +45,6 @@ pub(super) struct Obstacles {
     gap: bool,
     /// Such a series begins with a sample of this source that the endpoints have refused.
     refused: Option<Slot>,
-    /// A series waits only because it may have begun in an absence, although memory is short now.
-    has_guessed_gap: bool,
     /// A sample could be sent at once, as far as its own source is concerned.
     has_free_sample: bool,
 }
@@ -117,10 +115,6 @@ impl GroupLedger {
                 && !self.is_needed(source, position, met.overtaken_samples > half, now);
             let refusal = self.standby_refusal(source, met, (position, may_be_ahead), now);
             return refusal.or(piles_up.then_some(Refused::Behind)).map_or(Ok(met), Err);
-        }
-        if met.has_guessed_gap {
-            // That wait has just ended.
-            self.held.set_ready_where(|it| it.source == source);
         }
         let Some(hindrance) = self.hindrance(source, met, now) else {
             self.sources[source].flow.on_admitted(now);
@@ -278,12 +272,11 @@ impl GroupLedger {
                 && self.is_leading_source(source)
                 && self.waits().gap_ends((series, time), &self.sources[source], now).is_some();
             // However short memory is, the fills of a gap need to see the rounds after it.
-            if is_in_gap && time <= oldest.saturating_add(self.waits().look_ahead_ms(series)) {
-                continue;
-            }
-            let may_be_new = is_in_gap && series.stored().newest.is_none() && is_own(series.held);
-            if may_be_new && self.room >= Room::Short && !self.is_failing() {
-                met.has_guessed_gap = true;
+            // A series that has only just begun shows its interval with those.
+            let is_young = || is_own(series.held) && series.estimator.interval().unpack().is_none();
+            if is_in_gap
+                && (time <= oldest.saturating_add(self.waits().look_ahead_ms(series)) || is_young())
+            {
                 continue;
             }
             met.own_samples += usize::from(has_own);

@@ -246,16 +246,13 @@ fn short_of_memory_the_promoted_source_may_still_send_the_rounds_that_the_fills_
 }
 
 #[test]
-fn short_of_memory_a_series_that_may_have_begun_in_a_gap_neither_waits_nor_gets_its_source_refused()
-{
+fn short_of_memory_a_series_that_is_new_after_a_gap_gets_its_source_refused_no_sooner() {
     let mut scene = pair();
     scene.now = Millis(200_000);
-    for (second, room) in [(128, Room::Enough), (144, Room::Short)] {
-        scene.ledger.set_room(room);
-        let samples = [up(second), scraped(7, second), scraped(8, second)];
-        push_backlog_of(&mut scene, A, &samples);
-    }
-    assert_eq!(scene.counts(A).stored - pair().counts(A).stored, 2);
+    scene.ledger.set_room(Room::Short);
+    let admissions = [128, 144, 160, 176, 192, 208]
+        .map(|it| scene.ledger.on_request(A, &[up(it), scraped(7, it), scraped(8, it)], scene.now));
+    assert_eq!(admissions.iter().position(|it| matches!(it, Admission::Ahead)), Some(5));
 }
 
 #[test]

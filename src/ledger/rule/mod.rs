@@ -176,7 +176,6 @@ pub struct Waits<'w> {
     /// When this process last became the group's leader. A follower cannot end a wait.
     pub leads_since: Millis,
     pub outage: &'w Outage,
-    pub is_memory_short: bool,
 }
 
 impl Rule<'_> {

@@ -216,11 +216,10 @@ impl Rule<'_> {
     }
 
     /// Returns the end of the absence that a sample follows, while that is being filled. A series that
-    /// is new to the storage may have begun in it. With memory short, that guess is not worth a wait,
-    /// which would get its source refused.
+    /// is new to the storage may have begun in it.
     fn absence_before(&self, sample: Stamp, now: Millis) -> Option<i64> {
         let source = &self.sources[sample.source()];
-        self.waits.absence_ends(source, now).filter(|_| !self.waits.is_memory_short)?;
+        self.waits.absence_ends(source, now)?;
         source.absence.filter(|it| it.begins_before(sample.time())).map(|it| it.last_round() + 1)
     }
 
