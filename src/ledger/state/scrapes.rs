@@ -181,6 +181,9 @@ impl Scrapes {
         let in_last = || log.stretch_where(|it| Some(it.last) == last).unwrap_or(Presence::Missed);
         // A scrape loop that has ended writes its markers two rounds after its last scrape.
         let known_at = time + 2 * interval.ms;
+        // A series comes in order, so nothing is on its way from before the better source's first value.
+        let has_begun_later =
+            question.stored.is_none() && question.next.is_some_and(|it| !it.is_marker());
         match kind {
             Kind::Value
                 if question.next.is_some_and(|it| !it.is_marker() && is_next(it.time())) =>
@@ -198,7 +201,7 @@ impl Scrapes {
             }
             // Without an `up`, nothing shows that the better source has missed the round. Its sample
             // may still be on its way in another request, so wait one interval.
-            _ if self.up == SeriesIndex::NONE && !is_taken_over => {
+            _ if self.up == SeriesIndex::NONE && !is_taken_over && !has_begun_later => {
                 Presence::Unknown(question.better, time + interval.ms)
             }
             _ if time <= newest => Presence::Missed,
@@ -373,6 +376,23 @@ mod tests {
             };
             assert_eq!(scrapes.presence(question), Presence::Missed);
         }
+    }
+
+    #[test]
+    fn without_an_up_a_later_first_value_of_a_series_shows_that_a_round_is_not_on_its_way() {
+        let scrapes = good_at([0, 10, 50]);
+        let presence = |next| {
+            scrapes.presence(PresenceQuery {
+                sample: Stamp::new(43_000, Slot(1), Kind::Value),
+                better: A,
+                next,
+                stored: None,
+                may_be_covered: true,
+                interval: Some(INTERVAL),
+            })
+        };
+        assert_eq!(presence(None), Presence::Unknown(A, 53_000));
+        assert_eq!(presence(Some(Stamp::new(50_000, A, Kind::Value))), Presence::Missed);
     }
 
     #[test]
