@@ -191,6 +191,8 @@ pub const PAUSE_HISTORY_WINDOW: Millis = Millis(300_000);
 /// Longest scrape interval that is tolerated as a normal gap between requests. Queries look back
 /// five minutes by default, so hardly anybody scrapes less often.
 pub const SCRAPE_INTERVAL_MAX: Millis = Millis(600_000);
+/// The shards that stay get their new targets within this time after others have started or ended.
+pub const RESHARD_MAX: Millis = Millis(180_000);
 /// Time within which a sender that could not reach us retries: Prometheus' `remote_timeout`.
 pub const SENDER_RETRIES_WITHIN: Millis = Millis(30_000);
 /// The longest that a sender keeps unsent samples: Prometheus truncates its WAL after two to three

@@ -299,6 +299,10 @@ const SITUATIONS: &[Situation] = &[
     ("scrapes keep failing", |it| it.lack(TargetProblem::Unsteady, false), "replica 'a' in group 'g' is missing targets", &[]),
     ("a new shard is not counted yet", |it| { it.lack(TargetProblem::Absent, false); it.seat().sources[1].is_unplaced = true },
         WELL, &["!incident"]),
+    ("a target fails before the first count", |it| { it.lack(TargetProblem::Unreachable, false); it.seat().sources[1].is_unplaced = true },
+        "replica 'a' in group 'g' is missing targets", &["unreachable"]),
+    ("a target fails in an outage", |it| { it.outage(); it.lack(TargetProblem::Unreachable, false) },
+        "storage 's' is failing (and 1 more problem)", &["unreachable"]),
     ("a new shard passes for a third replica", |it| {
         it.lack(TargetProblem::Absent, false);
         let third = Source { id: SourceId(3), live_since: Some(second(NOW - 60)), ..it.seat().sources[1].clone() };

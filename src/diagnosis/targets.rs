@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::limits::RESHARD_MAX;
 use crate::base::text::counted;
-use crate::base::time::{Millis, UnixMillis};
+use crate::base::time::UnixMillis;
 use crate::diagnosis::snapshot::{Seat, Time};
 use crate::diagnosis::words::describe_group;
 use crate::election::source::SourceId;
@@ -16,9 +17,6 @@ use crate::ledger::reports::survey::{ProblemTarget, SourceSurvey, TargetCount, T
 
 /// Placeholder for a target whose `up` series has not arrived since the problem was noticed.
 pub const UNNAMED_TARGET: &str = "a target whose name is known after its next scrape";
-
-/// The old shards have given up their targets so long after a new one has started.
-const RESHARD_MAX: Millis = Millis(180_000);
 
 /// Targets that another replica has, but one source lacks or scrapes only intermittently.
 pub struct Lack<'s> {
@@ -96,6 +94,10 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
         let is_chance = worst.iter().all(|it| it.may_be_chance);
         let severity = if is_chance || is_resharding { Severity::Note } else { Severity::Wrong };
         let found = Kind::LackingTargets.found(text).of("replica", &source).aspect(is_unsteady);
+        // A failed scrape is the replica's own word. Neither a new shard nor an outage explains it.
+        if worst.iter().any(|it| it.lack == TargetProblem::Unreachable) {
+            return Finding { severity, ..found };
+        }
         let timing = if may_be_shards { Timing::ONLY_IF_OPEN } else { found.timing };
         Finding { severity, timing, ..found.unless_outage() }
     };
