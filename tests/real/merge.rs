@@ -223,8 +223,12 @@ impl Run {
 }
 
 fn miss_different_things(name: &'static str, nodes: usize) {
-    let mut run = Run::start(name, [&CALM[..], &FAILING, &CHANGING].concat(), nodes, &[]);
+    // Without these targets each replica lacks about a fifth of the other's series, and so chance
+    // decides whether `--min-coverage` brings a failover in the middle of the relabellings.
+    let common = [job("common", Scene::FastPath, 1, 16)];
+    let mut run = Run::start(name, [&CALM[..], &common, &FAILING, &CHANGING].concat(), nodes, &[]);
     let verdict = run.finish();
+    assert_eq!(verdict.stored["common"][1], 0, "the promoted replica has changed");
     for job in ["flaky", "thirds", "unreachable"] {
         assert!(
             verdict.stored[job].iter().all(|count| *count > 0),
