@@ -55,6 +55,7 @@ groups:
 
       - alert: HighlanderNothingPromoted
         # A seat may vanish because others have taken its targets, so in a group with shards it counts only with the fault.
+        # Nodes before 1.3.0 do not say whose fault it is.
         # The sources keep their data while no node runs or leads: that is HighlanderDeliveryStopped.
         # A Prometheus shard may scrape only some nodes. Then it goes by their faults alone, here and below.
         # A group was retired if its fault has ended on a node that has not restarted, and so has not just forgotten it.
@@ -63,7 +64,9 @@ groups:
               unless on (namespace, job) max by (namespace, job) (highlander_cluster_members) > count by (namespace, job) (highlander_cluster_members)
               unless on (namespace, job, tenant, group) label_replace(highlander_promoted_info{group=~".*#[0-9]+"}, "group", "$1", "group", "(.*)#[0-9]+")
             or (max by (namespace, job, tenant, group) (max_over_time(highlander_promoted_info[1h]))
-              and on (namespace, job) highlander_faults{kind="nothing_promoted"} > 0))
+              and on (namespace, job) highlander_faults{kind="nothing_promoted"} > 0
+              unless on (namespace, job) highlander_group_silent)
+            or max by (namespace, job, tenant, group) (highlander_group_silent))
           unless on (namespace, job, tenant, group) highlander_promoted_info
           unless on (namespace, job, tenant, group) max by (namespace, job, tenant, group) (highlander_leader) == 0
           unless on (namespace, job) (max_over_time(highlander_faults{kind="nothing_promoted"}[1h]) > 0

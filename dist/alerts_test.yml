@@ -58,6 +58,19 @@ tests:
         eval_time: 20m
         exp_samples: [{labels: '{namespace="dead",group="eu"}', value: 1}]
 
+  - name: one shard is taken over, and another dies that this Prometheus has never seen
+    interval: 15s
+    input_series:
+      - {series: 'up{job="highlander",instance="a"}', values: '1x200'}
+      - {series: 'highlander_promoted_info{group="eu",source="one",job="highlander",instance="a"}', values: '1x200'}
+      - {series: 'highlander_promoted_info{group="eu#2",source="two",job="highlander",instance="a"}', values: '1x20 stale'}
+      - {series: 'highlander_faults{kind="nothing_promoted",job="highlander",instance="a"}', values: '0x22 1x178'}
+      - {series: 'highlander_group_silent{group="eu#3",job="highlander",instance="a"}', values: '_x22 1x178'}
+    promql_expr_test:
+      - expr: count by (group) (ALERTS{alertname="HighlanderNothingPromoted", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{group="eu#3"}', value: 1}]
+
   - name: the only node is down
     interval: 15s
     input_series:

@@ -106,6 +106,13 @@ fn faults(state: &AdminState, out: &mut Exposition) {
     let count = open.iter().filter(|it| it.is_fault() && it.is_of_standbys).count();
     let mut family = out.family("highlander_standby_faults", MetricKind::Gauge, help);
     family.sample(&[("kind", Kind::Refusals.name().into())], count as f64);
+    let help = "The group or shard has the fault nothing_promoted; always 1.";
+    let mut family = out.family("highlander_group_silent", MetricKind::Gauge, help);
+    for silent in open.iter().filter(|it| it.is_fault() && it.kind == Kind::NothingPromoted.name())
+    {
+        let [tenant, group] = [&silent.tenant, &silent.group].map(|it| it.as_deref().unwrap_or(""));
+        family.sample(&[("tenant", tenant.into()), ("group", group.into())], 1.0);
+    }
 }
 
 /// Exports the cluster's size, and this node's readiness and leases.

@@ -6,6 +6,7 @@ use highlander::admin::state::AdminState;
 use highlander::cli::Cli;
 use highlander::election::io::state_file::StateFile;
 
+use crate::proxy::admin::{admin, get, text, value};
 use crate::proxy::evidence::*;
 use crate::proxy::fan::{config, stanza};
 use crate::proxy::handover::{long_ago_ms, now_ms};
@@ -101,8 +102,12 @@ fn a_group_that_does_not_return_after_a_restart_is_missed_until_it_is_retired() 
 
     let rig = rig_with(&storage, with_state);
     rig.await_wrong(&["no replica", "highlander ctl retire"]);
+    let metrics = || text(&get(&mut admin(&rig.proxy), "/metrics"));
+    let silent = || value(&metrics(), r#"highlander_group_silent{tenant="",group=""}"#);
+    assert_eq!(silent(), Some(1.0));
     assert_eq!(rig.ctl(&["retire"]).0, Some(0));
     until("all is well", || rig.status()["wrong"] == serde_json::json!([]));
+    assert_eq!(silent(), None);
 }
 
 #[test]
