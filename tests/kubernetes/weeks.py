@@ -222,9 +222,15 @@ def shard_label(week):
 
 @step(may_alert=True)
 def lose_shard(week):
-    """Both pods of the second shard are away for four minutes, which must stay a fault."""
+    """Both pods of a shard are away for four minutes, which must stay a fault.
+
+    It is the second shard, unless that scrapes only its own pods.
+    """
     replicas = len(week.uids(REPLICAS))
-    name = ("prom-agent" if week.plan.is_agent else "prometheus") + "-k8s-shard-1"
+    others = witness.recent(f'up{{prometheus="{week.name}/k8s",'
+                            'prometheus_replica=~".*-shard-1-.",pod!~".*-shard-1-."}')
+    name = "prom-agent-k8s" if week.plan.is_agent else "prometheus-k8s"
+    name += "-shard-1" if others else ""
     week.change_prometheus(paused=True)
     week.kubectl(f"scale statefulset {name} --replicas 0")
     time.sleep(240)
@@ -233,6 +239,9 @@ def lose_shard(week):
     week.change_prometheus(paused=False)
     week.kubectl(f"scale statefulset {name} --replicas 2")
     week.wait_ready(REPLICAS, replicas)
+    # The loss is listed once the shard has shown that it has no backlog.
+    wait("the gap is a loss", lambda: witness.recent(
+        f'ALERTS{{prometheus="{week.name}/k8s",alertname="HighlanderLosses"}}'), PAUSE)
 
 
 @step(may_alert=True)

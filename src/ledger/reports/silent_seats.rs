@@ -12,17 +12,20 @@
 //! lost source whose targets go on is *replaced*, whether by its standby or by another shard, and is
 //! forgotten without a word. Otherwise its seat is silent until those targets come again.
 //!
+//! A reshard removes some servers at once, and reaches the others a minute or two later. So the pods
+//! of lost sources do not count as targets, and a short silence that another shard ends is no loss.
+//!
 //! # Limits
 //!
-//! If a shard returns under new names and has lost two thirds of its targets meanwhile, its silence
-//! lasts for a day, or until it is retired.
+//! If a shard is removed or returns under new names, and two thirds of its targets have gone meanwhile,
+//! its silence lasts for a day, or until it is retired.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::base::limits::{
-    SCRAPE_INTERVAL_MAX, SENDER_BACKLOG_MAX, SENDER_BATCH_WAIT_MAX, SENDER_RETRIES_WITHIN,
-    STANDBY_REMEMBERED,
+    RESHARD_MAX, SCRAPE_INTERVAL_MAX, SENDER_BACKLOG_MAX, SENDER_BATCH_WAIT_MAX,
+    SENDER_RETRIES_WITHIN, STANDBY_REMEMBERED,
 };
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::{GroupId, TargetsFate};
@@ -53,6 +56,8 @@ struct Scraper {
     seat: Option<String>,
     /// In the order of their hashes.
     targets: Vec<Sampled>,
+    /// Its first scrape; 0 if that was before this process watched.
+    oldest: i64,
     newest: i64,
     /// The source is known from another process, and has until then to reach this one.
     expected_until: Millis,
@@ -73,6 +78,10 @@ struct Watched {
     newest: i64,
     /// Its `job` and `instance`.
     name: Option<[String; 2]>,
+    /// Its `pod`, which is empty if it has none. Another process's list does not have it.
+    pod: Option<String>,
+    /// A source has had the name of that pod, as the prometheus-operator's replicas do.
+    is_source: bool,
 }
 
 #[derive(Debug)]
@@ -85,6 +94,8 @@ struct Silence {
     interval: Millis,
     /// When the targets came again.
     ended_at: Option<UnixMillis>,
+    /// A source that was in another seat before the silence has sent one of the targets.
+    is_taken_over: bool,
     scrapes: Undelivered,
 }
 
@@ -126,7 +137,8 @@ impl SilentSeats {
             let mut targets = Vec::from_iter(targets);
             targets.sort_unstable_by_key(|it| it.target);
             let expected_until = now.after(SENDER_RETRIES_WITHIN).after(interval.times(2));
-            let scraper = Scraper { seat: Some(seat.clone()), targets, newest, expected_until };
+            let scraper =
+                Scraper { seat: Some(seat.clone()), targets, oldest: 0, newest, expected_until };
             match is_missed {
                 true => all.begin_silence((**source).into(), scraper),
                 false => _ = all.scrapers.insert((**source).into(), scraper),
@@ -153,13 +165,17 @@ impl SilentSeats {
         {
             self.begin_silence(source.clone(), scraper);
         }
-        for silence in self.silences.iter_mut().filter(|it| it.targets.contains(&target)) {
-            silence.scrapes.on_scrape((time, is_marker), distance_max(silence.interval));
-        }
+        let new = || Scraper { oldest: time, ..Scraper::default() };
         let scraper = match self.scrapers.get_mut(source) {
             Some(scraper) => scraper,
-            None => self.scrapers.entry(source.clone()).or_default(),
+            None => self.scrapers.entry(source.clone()).or_insert_with(new),
         };
+        for silence in self.silences.iter_mut().filter(|it| it.targets.contains(&target)) {
+            silence.scrapes.on_scrape((time, is_marker), distance_max(silence.interval));
+            silence.is_taken_over |= !is_marker
+                && scraper.oldest < silence.since
+                && scraper.seat.as_ref().is_some_and(|it| *it != silence.seat);
+        }
         scraper.newest = scraper.newest.max(time);
         match scraper.targets.binary_search_by_key(&target, |it| it.target) {
             Ok(place) if is_marker => _ = scraper.targets.remove(place),
@@ -187,11 +203,11 @@ impl SilentSeats {
             return false;
         };
         watched.newest = watched.newest.max(time);
-        has_name && watched.name.is_none() && scraper.seat.is_some()
+        has_name && watched.pod.is_none() && scraper.seat.is_some()
     }
 
-    pub fn set_name(&mut self, target: TargetId, name: [String; 2]) {
-        self.watched.entry(target).and_modify(|it| it.name = Some(name));
+    pub fn set_name(&mut self, target: TargetId, name: [String; 2], pod: String) {
+        self.watched.entry(target).and_modify(|it| (it.name, it.pod) = (Some(name), Some(pod)));
     }
 
     /// Compares the lost sources' targets with what has come since. Call this once a second, on the
@@ -214,7 +230,14 @@ impl SilentSeats {
                 None => lost.push(name.clone()),
             }
         }
+        for watched in self.watched.values_mut() {
+            watched.is_source |= watched.pod.as_deref().is_some_and(|it| live(it).is_some());
+        }
         for name in lost {
+            let is_gone = |it: &Watched| it.is_source && it.pod.as_deref().and_then(live).is_none();
+            self.scrapers.entry(name.clone()).and_modify(|scraper| {
+                scraper.targets.retain(|it| !self.watched.get(&it.target).is_some_and(is_gone))
+            });
             let scraper = &self.scrapers[&name];
             // In an outage a replica repeats its oldest request, and shows its targets only afterwards.
             let mates = self
@@ -242,6 +265,10 @@ impl SilentSeats {
             if is_over && silence.ended_at.is_none() {
                 silence.ended_at = Some(unix_now);
                 events.push(SilenceEvent::Ended(silence.seat.clone()));
+                if silence.is_taken_over && unix_now.before(RESHARD_MAX).0 < silence.since {
+                    events.push(SilenceEvent::Settled(silence.seat.clone(), Vec::new()));
+                    return false;
+                }
             }
             let Some(ended_at) =
                 silence.ended_at.filter(|it| it.after(SENDER_RETRIES_WITHIN) < unix_now)
@@ -295,6 +322,7 @@ impl SilentSeats {
             since,
             interval,
             ended_at: None,
+            is_taken_over: false,
             scrapes,
         });
     }

@@ -303,8 +303,13 @@ impl LabelSet {
     }
 
     pub fn job_and_instance(&self) -> [String; 2] {
-        let value = |name| self.iter().find(|it| it.0 == name).unwrap_or_default().1;
-        [&b"job"[..], b"instance"].map(|name| String::from_utf8_lossy(value(name)).into_owned())
+        ["job", "instance"].map(|name| self.text_of(name))
+    }
+
+    /// Returns the value of a label, which is empty if the set lacks it.
+    pub fn text_of(&self, name: &str) -> String {
+        let (_, value) = self.iter().find(|it| it.0 == name.as_bytes()).unwrap_or_default();
+        String::from_utf8_lossy(value).into_owned()
     }
 
     /// Returns the memory that the set takes.

@@ -286,10 +286,9 @@ impl LedgerDriver {
             }
             Named::SampledTargets(targets) => {
                 for (target, labels) in targets.into_iter().zip(all) {
-                    self.reports
-                        .silent_seats
-                        .iter_mut()
-                        .for_each(|it| it.set_name(target, labels.job_and_instance()));
+                    if let Some(watch) = &mut self.reports.silent_seats {
+                        watch.set_name(target, labels.job_and_instance(), labels.text_of("pod"));
+                    }
                 }
             }
             Named::OwnCounter(source) => {

@@ -30,7 +30,8 @@ impl Group {
         UnixMillis(START).after(self.now)
     }
 
-    /// Runs rounds of 10 s. Each source has its own seat, and one target for each digit.
+    /// Runs rounds of 10 s. Each source has its own seat, and one target for each digit. A letter
+    /// stands for the pod of the source with that name.
     fn run(&mut self, rounds: usize, sources: &[(&str, &str)]) {
         let seat = |name: &str| u64::from(name.as_bytes()[0]);
         let seated = Vec::from_iter(sources.iter().map(|(name, _)| Seated {
@@ -65,7 +66,7 @@ impl Group {
             value: RoughValue::default(),
         };
         if self.watch.on_up(&source.into(), &up) {
-            self.watch.set_name(target, ["app".into(), instance.into()]);
+            self.watch.set_name(target, ["app".into(), instance.into()], instance.into());
         }
     }
 
@@ -93,6 +94,40 @@ fn a_shard_whose_targets_go_on_elsewhere_ends_without_a_word() {
         let mut group = Group::of_two_shards();
         group.run(20, sources);
         assert_eq!((group.watch.has_silences(), group.events), (false, vec![]));
+    }
+}
+
+#[test]
+fn the_pods_of_removed_shards_are_not_missed() {
+    for targets in ["bc", "bc5"] {
+        let mut group = Group::of_two_shards();
+        group.run(6, &[("a", "1234"), ("b", "678"), ("c", targets)]);
+        group.run(1, &[("a", "1234"), ("c", targets)]);
+        group.run(20, &[("a", "12345678")]);
+        assert!(!group.watch.has_silences(), "{targets}");
+    }
+}
+
+#[test]
+fn a_dead_shard_is_missed_for_the_pod_of_one_that_goes_on() {
+    let mut group = Group::of_two_shards();
+    group.run(70, &[("a", "12345678"), ("b", "ab")]);
+    group.run(10, &[("a", "12345678")]);
+    assert_eq!(group.silent(), ["seat b"]);
+}
+
+#[test]
+fn the_pause_of_a_reshard_is_no_loss_unless_it_is_long_or_new_pods_end_it() {
+    let (resharded, renamed) = (&[("a", "12345678")][..], &[("a", "1234"), ("c", "5678")][..]);
+    for (rounds, sources, losses) in [(8, resharded, 0), (20, resharded, 1), (8, renamed, 1)] {
+        let mut group = Group::of_two_shards();
+        group.run(rounds, &BOTH[..1]);
+        assert_eq!(group.silent(), ["seat b"]);
+        group.run(10, sources);
+        let [SilenceEvent::Ended(_), SilenceEvent::Settled(_, gaps)] = &group.events[..] else {
+            panic!("{:?}", group.events)
+        };
+        assert_eq!((gaps.len(), group.watch.has_silences()), (losses, false));
     }
 }
 
