@@ -731,8 +731,14 @@ pub fn error_message(conn: &UpstreamConn, answer: &AnswerHead) -> String {
         // The sender sees a success, so the log is the only place for the explanation.
         it @ Meaning::NotElected => format!("answers {status}: {text} ({})", it.remedy()),
         _ if text.is_empty() => format!("answers {status}"),
-        _ => format!("answers {status}: {text}"),
+        _ => format!("answers {status}: {}", page_title(&text).unwrap_or(&text)),
     }
+}
+
+/// Returns the title of an HTML page, such as a proxy sends with its errors.
+fn page_title(text: &str) -> Option<&str> {
+    let (_, rest) = text.strip_prefix('<')?.split_once("<title>")?;
+    Some(rest.split_once("</title>")?.0.trim()).filter(|it| !it.is_empty())
 }
 
 /// 202 Accepted, which a storage's HA tracker also sends for a request that it has dropped.
@@ -794,6 +800,15 @@ mod tests {
     use super::*;
     use crate::wire::http::rewrite::Route;
     use crate::wire::remote_write::protocol::Protocol;
+
+    #[test]
+    fn an_error_page_is_quoted_by_its_title() {
+        let page = "<html>  <head><title>502 Bad Gateway</title></head>  <body>";
+        assert_eq!(page_title(page), Some("502 Bad Gateway"));
+        for other in ["bad label <title>x</title>", "<html><title></title>", "<html><title>cut"] {
+            assert_eq!(page_title(other), None);
+        }
+    }
 
     #[test]
     fn all_endpoints_get_one_body_and_none_the_head_of_another() {
