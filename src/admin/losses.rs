@@ -7,7 +7,7 @@ use crate::admin::{document, repair_offer, snapshot};
 use crate::base::time::UnixMillis;
 use crate::diagnosis::losses::{is_repairable, words};
 use crate::incidents::kind::{Kind, Severity};
-use crate::incidents::loss_list::{GroupLabels, Loss, LossCause};
+use crate::incidents::loss_list::{GroupLabels, Loss};
 use crate::incidents::tracker::QUIET;
 
 pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
@@ -30,8 +30,7 @@ pub fn is_present(loss: &Loss, open: &[document::Incident], now: UnixMillis) -> 
     };
     // A node of an earlier release names no group in such a fault.
     let is_fresh = loss.node.is_some() && loss.noted > Some(now.before(QUIET));
-    // An undelivered time is listed only when data flows again.
-    let may_grow = loss.is_ongoing(now) && loss.cause != LossCause::Undelivered;
+    let may_grow = loss.is_ongoing(now) && !loss.is_in_hindsight();
     loss.noted.is_none() || may_grow && (is_fresh || open.iter().any(is_its))
 }
 
@@ -63,6 +62,7 @@ pub fn json(state: &AdminState, loss: &Loss, present: bool) -> document::Loss {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::incidents::loss::LossCause;
 
     #[test]
     fn a_time_without_data_that_another_node_has_just_listed_is_over() {

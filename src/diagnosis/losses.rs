@@ -18,8 +18,13 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
     let found = |text: String| {
         let mut found = Kind::SamplesLost.found(text).in_group(loss.group.clone());
         found.key.name = loss.endpoint.clone().unwrap_or_default();
+        let (severity, predicate) = match loss.is_in_hindsight() {
+            true => (Severity::Note, "are added to the list of losses"),
+            false => (Severity::Missing, found.predicate),
+        };
         Finding {
-            severity: Severity::Missing,
+            severity,
+            predicate,
             problem: problem(loss),
             ..found.aspect(loss.cause.name()).happened(noted)
         }
@@ -28,7 +33,6 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
     let remedy_or = |usual| answer.map_or(usual, |it| it.meaning).remedy();
     let (fate, remedy) = match loss.cause {
         LossCause::Silence => return None,
-        // It is listed when data flows again, so it says nothing about now.
         LossCause::Undelivered => {
             let [from, to] = [loss.from, loss.to].map(|it| time.local(it));
             let found = found(format!("no replica{group} sent data for {from} to {to}"));
@@ -40,11 +44,7 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
                     "These senders are agents without a database, so that time can't be recovered."
                 }
             };
-            return Some(Finding {
-                severity: Severity::Note,
-                predicate: "are added to the list of losses",
-                ..found.remedy(remedy)
-            });
+            return Some(found.remedy(remedy));
         }
         LossCause::Rejected => ("rejected", remedy_or(Meaning::Rejected)),
         LossCause::Denied => ("denied", remedy_or(Meaning::Denied)),

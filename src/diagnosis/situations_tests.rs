@@ -234,6 +234,7 @@ const SITUATIONS: &[Situation] = &[
         it.lose_standby(NOW - 40);
         it.errors.push((Kind::LoginFailed, it.error("standby 'b' can't fill in")));
     }, "replica 'b' in group 'g' is using a wrong password", &["!is running", "!has sent nothing"]),
+    ("an operator skips samples", |it| it.lose(LossCause::Dropped, crate::incidents::loss::SKIPPED_MESSAGE), WELL, &["5 samples"]),
     ("a rejection", |it| {
         it.storages[0].last_rejection = Some(it.error("answers 400: too old"));
         it.lose(LossCause::Rejected, "answers 400: too old");

@@ -22,6 +22,10 @@ pub const EXAMPLE_BYTES_MAX: usize = 240;
 pub(super) const WITHDRAWN_MESSAGE: &str =
     "this time was delivered after all, or is listed as undelivered";
 
+/// The message of the samples that `ctl skip` has given up.
+pub const SKIPPED_MESSAGE: &str =
+    "the storage did not accept these buffered samples, and an operator skipped them";
+
 /// Why samples did not reach the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LossCause {
@@ -239,6 +243,12 @@ impl Loss {
             Ok(_) => self,
             Err(_) => Loss { requests: 1, ..self },
         }
+    }
+
+    /// Returns whether the loss is listed only after its cause has ended: a time that nobody has
+    /// delivered, when data flows again, and samples that an operator has skipped.
+    pub fn is_in_hindsight(&self) -> bool {
+        self.cause == LossCause::Undelivered || self.message == SKIPPED_MESSAGE
     }
 
     /// Returns whether the loss has grown recently and is not acknowledged, or is a silence that has not ended.

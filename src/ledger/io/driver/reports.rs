@@ -9,6 +9,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::Naming;
 use crate::election::source::SourceId;
 use crate::incidents::assumptions::{Assumption, Ground};
+use crate::incidents::loss::SKIPPED_MESSAGE;
 use crate::incidents::loss_list::{EXAMPLE_BYTES_MAX, Loss, LossCause};
 use crate::incidents::tracker::QUIET;
 use crate::ledger::group_ledger::inspection::SeriesFacts;
@@ -31,8 +32,6 @@ const REFUSED_MESSAGE: &str = "the storage kept answering 5xx or 429 to these sa
                                while it accepted the promoted replica's";
 const REFUTED_MESSAGE: &str = "sources whose targets have the same names were taken for replicas \
                                until their counters disagreed: set --replica-labels to end such guesses";
-const SKIPPED_MESSAGE: &str =
-    "the storage did not accept these buffered samples, and an operator skipped them";
 
 impl LedgerDriver {
     /// Updates the reports. Call this once a second.
