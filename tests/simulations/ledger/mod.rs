@@ -142,6 +142,8 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
         // The storage refuses the held rest of a request for ever, which its sender has dropped.
         Plan::with_hindrances(9_034_996),
         Plan::with_hindrances(9_080_858),
+        // It refuses the held rest of a request for ever, and has rejected the forwarded part.
+        Plan::with_hindrances(179_916_354_500_532),
         // Requests arrive in an outage just while a retry is in flight.
         Plan::of(7_006_649),
         Plan::of(8_004_594),

@@ -76,6 +76,8 @@ pub struct World<'p> {
     ledger: GroupLedger,
     /// The requests that the ledger has not released, each with its replica.
     bodies: BTreeMap<RequestId, (usize, Vec<Point>)>,
+    /// The requests whose senders got a 400. The ledger still answers for their held samples.
+    rejected: Vec<RequestId>,
     /// The paced requests, each with its try, its answer once that is known, and the time of its arrival.
     paced: Vec<(RequestId, Try, Option<u16>, u64)>,
     /// The newest sample of each replica's latest request.
@@ -150,6 +152,7 @@ impl<'p> World<'p> {
                 uses_fast_path,
             }),
             bodies: BTreeMap::new(),
+            rejected: Vec::new(),
             paced: Vec::new(),
             newest: vec![0; plan.senders.len()],
             paused_until: 0,
@@ -207,6 +210,9 @@ impl<'p> World<'p> {
         let ((replica, points), request, now) = (self.points_of(&batch), batch.request, self.now);
         let (is_poison, status) =
             (matches!(reply.fault, Some(Fault::Poisoned(..))), reply.status());
+        if is_traced() && reply.answer != Answer::Stored {
+            println!("{now}: {request:?} gets {status}, for {:?}", reply.fault);
+        }
         let whole = &self.bodies[&request].1;
         if tried.is_some() && status == 204 {
             self.record.on_acknowledged(replica, whole);
@@ -238,7 +244,11 @@ impl<'p> World<'p> {
             && points.iter().any(|it| it.is_poison && self.record.is_acknowledged(replica, it))
         {
             self.on_stuck(replica);
+        } else if is_poison && self.rejected.contains(&request) && now > self.last_scrape {
+            // The law allows no delay behind the rest of a rejected request. It is only cleared away.
+            self.ledger.skip(Millis(now));
         }
+        self.rejected.extend(tried.filter(|_| status == 400).map(|_| request));
         match self.paced.iter_mut().find(|it| it.0 == request && tried.is_some()) {
             Some((_, _, answer, since)) => (*answer, *since) = (Some(status), now),
             None => tried.into_iter().for_each(|tried| self.answer(tried, status)),
