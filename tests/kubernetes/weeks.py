@@ -91,6 +91,7 @@ def play(week, steps):
                 losses_until = time.time() + LOSSES_FIRES_FOR
             if unexplained and not STEPS[name].may_alert:
                 failures.append(f"{name} raises {', '.join(sorted(unexplained))}")
+                witness.failed_scrapes(week.name, since)
             require(rounds["stored"], "nothing is stored")
             lines.append(f"{name:15} {dict(rounds)}  {' '.join(sorted(alerts))}")
             since, total = until, total + rounds

@@ -55,6 +55,16 @@ def alerts(week, since):
     return raised
 
 
+def failed_scrapes(week, since):
+    """Prints the scrapes that have failed, since their stale markers often explain a loss."""
+    selector = f'up{{prometheus="{week}/k8s"}}[{int(time.time() - since)}s]'
+    for it in query(selector, time.time()):
+        if failed := [clock(at) for at, value in it["values"] if value == "0"]:
+            labels = {**it["metric"], "__name__": "up"}
+            say(f"    {labels['prometheus_replica']} failed to scrape {origin_of(labels)} "
+                f"{labels['instance']} at {' '.join(failed)}")
+
+
 def count(week, since, until):
     """Counts the stored, missing and doubled rounds between two times, and prints examples."""
     span = f'{{prometheus="{week}/k8s"}}', since - 60, until + 40
