@@ -48,10 +48,24 @@ fn the_laws_hold_in_every_world() {
 
 #[test]
 fn visiting_only_the_groups_that_are_due_changes_nothing() {
-    SEEDS.assert_all_hold(SEEDS_OF_ALL_TESTS / 6, |seed| {
-        let [all, due] = [true, false].map(|it| world::sent_by_nodes(&Plan::of(seed), it));
-        (all == due).then_some(()).ok_or_else(|| "a deadline or a ring is missing".into())
+    SEEDS.assert_all_hold(SEEDS_OF_ALL_TESTS / 6, |seed| compare_visits(&Plan::of(seed)));
+}
+
+#[test]
+fn an_idle_follower_takes_the_leaders_records_at_their_time() {
+    assert_pinned(&[179_916_354_500_302, 179_916_354_500_760].map(Plan::of), compare_visits);
+}
+
+fn compare_visits(plan: &Plan) -> Result<(), String> {
+    let [all, due] = [true, false].map(|it| world::sent_by_nodes(plan, it));
+    let Some(first) = (0..all.len().max(due.len())).find(|it| all.get(*it) != due.get(*it)) else {
+        return Ok(());
+    };
+    let [all, due] = [all, due].map(|sent| {
+        sent.get(first).map(|(time, bytes)| format!("at {time}: {}", bytes.escape_ascii()))
     });
+    let [all, due] = [all, due].map(|it| it.unwrap_or("nothing".into()));
+    Err(format!("a deadline or a ring is missing\n  all visited: {all}\n  only the due: {due}"))
 }
 
 /// `cargo test` runs three dozen.

@@ -1,7 +1,6 @@
 //! Runs a plan: the servers, their way to the nodes, and the events.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -65,8 +64,8 @@ struct World {
     connections: u64,
     files: Option<Files>,
     rules: Arc<IdentityConfig>,
-    /// A hash of everything that the nodes have sent, and when.
-    sent: DefaultHasher,
+    /// Everything that the nodes have sent, and when.
+    sent: Vec<(u64, Vec<u8>)>,
 }
 
 pub fn run(plan: &Plan) -> Result<Verdict, String> {
@@ -78,9 +77,9 @@ pub fn run(plan: &Plan) -> Result<Verdict, String> {
     world.judge.verdict(&world.truth)
 }
 
-/// Returns a hash of everything that the nodes send. With `visits_all`, their threads visit all
+/// Returns everything that the nodes send, with its time. With `visits_all`, their threads visit all
 /// groups in each round, and not only those that are due.
-pub fn sent_by_nodes(plan: &Plan, visits_all: bool) -> u64 {
+pub fn sent_by_nodes(plan: &Plan, visits_all: bool) -> Vec<(u64, Vec<u8>)> {
     let mut world = World::new(plan);
     while world.truth.now < START + plan.seconds * 1000 {
         for node in world.truth.nodes.iter_mut().flatten().filter(|_| visits_all) {
@@ -88,7 +87,7 @@ pub fn sent_by_nodes(plan: &Plan, visits_all: bool) -> u64 {
         }
         world.step();
     }
-    world.sent.finish()
+    world.sent
 }
 
 impl World {
@@ -128,7 +127,7 @@ impl World {
             connections: 0,
             files: None,
             rules: Arc::new(rules),
-            sent: DefaultHasher::new(),
+            sent: Vec::new(),
         };
         let rulers = plan.has_rulers.then_some(None);
         (0..plan.shards).map(Some).chain(rulers).for_each(|shard| world.deploy(shard, 8_000));
@@ -436,7 +435,7 @@ impl World {
         let outs = self.truth.nodes[place].as_mut().map(|it| std::mem::take(&mut it.outs));
         for out in outs.unwrap_or_default() {
             if let Out::Stored(bytes) | Out::Datagram(_, _, bytes) = &out {
-                (self.truth.now, bytes).hash(&mut self.sent);
+                self.sent.push((self.truth.now, bytes.to_vec()));
             }
             let nodes = &mut self.truth.nodes;
             match out {
