@@ -85,6 +85,8 @@ def play(week, steps):
                 week.run_in_pod(f"highlander verify {STORAGE} {week.replica_flags()} --match "
                                 f"'{{__name__=~\".+\"}}' --from {int(since)} --to {int(until)}")
             unexplained = alerts - ({"odd_replica"} if since < week.odd_until else set())
+            unexplained -= week.true_faults
+            week.true_faults.clear()
             if since < losses_until:
                 unexplained.discard("HighlanderLosses")
             elif STEPS[name].may_alert and "HighlanderLosses" in alerts:
@@ -200,6 +202,10 @@ def reshard(week, shards):
     week.wait_ready(REPLICAS, 2 * shards)
     # The pods that stay get their new configuration only with the kubelet's next look.
     time.sleep(100)
+    # A reloader that misses that change looks again only after three minutes.
+    if not witness.replicas_agree(week.name):
+        week.true_faults.add("lacking_targets")
+        wait("each pair has the same targets", lambda: witness.replicas_agree(week.name), PAUSE)
     is_odd = shards > 1 and not week.has_shard_label
     week.odd_until = math.inf if is_odd else min(week.odd_until, time.time() + ODD_CLEARS_WITHIN)
 

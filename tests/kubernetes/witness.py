@@ -39,6 +39,15 @@ def recent(selector):
     return [it["metric"] for it in query(f"max_over_time({selector}[1m]) == 1", time.time())]
 
 
+def replicas_agree(week):
+    """Returns whether both replicas of each shard have lately scraped the same targets."""
+    targets = collections.defaultdict(set)
+    for it in query(f'last_over_time(up{{prometheus="{week}/k8s"}}[45s]) == 1', time.time()):
+        shard, _, replica = it["metric"].pop("prometheus_replica").rpartition("-")
+        targets[shard, frozenset(it["metric"].items())].add(replica)
+    return all(len(it) == 2 for it in targets.values())
+
+
 def alerts(week, since):
     """Prints the chart's alerts, and returns those that fired or were long pending.
 
