@@ -35,7 +35,7 @@ class Week:
         self.has_shard_label = False
         # Shards without that label send the same rule results, so `odd_replica` is true until then.
         self.odd_until = 0
-        # The faults that the witness has shown to be true in this step.
+        # The faults and alerts that the witness has shown to be true in this step.
         self.true_faults = set()
 
     def install_chart(self):

@@ -86,6 +86,8 @@ def play(week, steps):
                                 f"'{{__name__=~\".+\"}}' --from {int(since)} --to {int(until)}")
             unexplained = alerts - ({"odd_replica"} if since < week.odd_until else set())
             unexplained -= week.true_faults
+            if "HighlanderLosses" in week.true_faults:
+                losses_until = time.time() + LOSSES_FIRES_FOR
             week.true_faults.clear()
             if since < losses_until:
                 unexplained.discard("HighlanderLosses")
@@ -198,14 +200,21 @@ def repair(week):
 
 def reshard(week, shards):
     """With three shards, the chart's targets are on another one than with one or two."""
+    def has_arrived():
+        replicas = witness.replicas_by_target(week.name)
+        return lasting <= replicas.keys() and all(it % 2 == 0 for it in replicas.values())
+
+    lasting = {it for it in witness.replicas_by_target(week.name) if "-shard-" not in it.pod}
     week.change_prometheus(shards=shards)
     week.wait_ready(REPLICAS, 2 * shards)
     # The pods that stay get their new configuration only with the kubelet's next look.
     time.sleep(100)
     # A reloader that misses that change looks again only after three minutes.
-    if not witness.replicas_agree(week.name):
+    if not has_arrived():
         week.true_faults.add("lacking_targets")
-        wait("each pair has the same targets", lambda: witness.replicas_agree(week.name), PAUSE)
+        if not lasting <= witness.replicas_by_target(week.name).keys():
+            week.true_faults |= {"HighlanderNothingPromoted", "HighlanderLosses"}
+        wait("each target is scraped by a pair", has_arrived, PAUSE)
     is_odd = shards > 1 and not week.has_shard_label
     week.odd_until = math.inf if is_odd else min(week.odd_until, time.time() + ODD_CLEARS_WITHIN)
 

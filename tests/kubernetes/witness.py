@@ -18,6 +18,7 @@ INTERVAL = 15
 OTHER_INTERVALS = {"kubelet": 30, "apiserver": 30, "kubelet/probes": 30, "kubelet/cadvisor": 24}
 # While the lead moves, an alert is pending for a round or two.
 PENDING_SECONDS_MAX = 90
+Target = collections.namedtuple("Target", "job instance metrics_path pod")
 
 
 def query(expression, at, service="witness", namespace=NAMESPACE):
@@ -39,13 +40,11 @@ def recent(selector):
     return [it["metric"] for it in query(f"max_over_time({selector}[1m]) == 1", time.time())]
 
 
-def replicas_agree(week):
-    """Returns whether both replicas of each shard have lately scraped the same targets."""
-    targets = collections.defaultdict(set)
-    for it in query(f'last_over_time(up{{prometheus="{week}/k8s"}}[45s]) == 1', time.time()):
-        shard, _, replica = it["metric"].pop("prometheus_replica").rpartition("-")
-        targets[shard, frozenset(it["metric"].items())].add(replica)
-    return all(len(it) == 2 for it in targets.values())
+def replicas_by_target(week):
+    """Counts the replicas that have lately scraped each target."""
+    found = query(f'last_over_time(up{{prometheus="{week}/k8s"}}[45s]) == 1', time.time())
+    return collections.Counter(Target(*(it["metric"].get(name, "") for name in Target._fields))
+                               for it in found)
 
 
 def alerts(week, since):
