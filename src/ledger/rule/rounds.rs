@@ -74,6 +74,7 @@ impl Rule<'_> {
         } else {
             Reason::AwaitsRound
         };
+        let awaited = awaited.or_else(|| self.awaited_by_failure(link, interval, now));
         let waits =
             awaited.map(|(awaited, due)| Next::Waits { link, awaited: Some(awaited), due, reason });
         (link, waits.or_else(|| self.waits_for_interval(link, interval, now)))

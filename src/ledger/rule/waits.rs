@@ -12,6 +12,7 @@
 //! | a standby, ahead of the promoted source's backlog | until that backlog has reached it, or has stood still for a window. Once it is stored, the storage would take none of the backlog |
 //! | a standby, from a target that may have [replaced another](crate::ledger::state::pairing) | until the replicas agree on it, and for `--hold-window` at most |
 //! | the promoted source | for `--hold-window`. Then it is *overdue*: the fills that are held before it get 2 s, and it overtakes the rest |
+//! | the promoted source, from a failed scrape while its only replica is away | until it has gone on scraping, or that replica is back, and for `--hold-window` at most |
 //! | the promoted source, behind what may be no hole | for 15 s: the interval of a young series is a guess |
 //! | the promoted source, behind an [absence](crate::ledger::state::absence) of its own | while standbys' samples from that absence keep being stored, and for `--gap-wait` at most. So does a series that is new to the storage |
 //!
@@ -38,7 +39,7 @@ use crate::base::limits::SENDER_RETRIES_WITHIN;
 use crate::base::time::Millis;
 use crate::ledger::rule::reason::Reason;
 use crate::ledger::state::absence::Absence;
-use crate::ledger::state::held::{HeldRequest, SHORT_CHAIN_MAX};
+use crate::ledger::state::held::{HeldRequest, HeldSample, SHORT_CHAIN_MAX};
 use crate::ledger::state::intervals::Interval;
 use crate::ledger::state::link::Link;
 use crate::ledger::state::series::{Series, Stamp};
@@ -53,6 +54,9 @@ const LAST_CALL: Millis = Millis(2_000);
 
 /// The shortest pause between two looks at a sample that waits for an `up`.
 const RECHECK_PERIOD_MIN: Millis = Millis(1_000);
+
+/// The prometheus-operator gives a server so long to replay its WAL.
+const RESTART_MS_MAX: i64 = 900_000;
 
 /// An awaited source with the watermark that it must pass, and the deadline of the wait.
 type Wait = ((Slot, i64), Millis);
@@ -264,6 +268,29 @@ impl Rule<'_> {
                 self.wait_unless_passed(link, (other, required_watermark), due, now)
             })
             .next()
+    }
+
+    /// Returns the wait of a scrape that may have failed because its source is being stopped.
+    ///
+    /// A rollout stops one replica as soon as the other is ready, which is before that has pushed. The
+    /// `up` = 0 and the stale markers would make the storage reject its first scrapes. So with a replica
+    /// away they wait for their own source: if that goes on, the failure was the target's.
+    pub(super) fn awaited_by_failure(
+        &self,
+        link: Link,
+        interval: Option<Interval>,
+        now: Millis,
+    ) -> Option<Wait> {
+        let (sample, HeldSample { kind, scope, .. }) = (self.held.stamp(link), self.held[link]);
+        let (own, due) = (sample.source(), self.due(link, interval));
+        let watermark = required_watermark(sample.time(), interval.map_or(0, |it| it.ms))
+            - self.sources[own].old_timestamps_ms();
+        let waits = kind != Kind::Value
+            && self.sources.is_left_alone_since(own, sample.time() - RESTART_MS_MAX)
+            && !self.sources[own].has_passed(watermark)
+            && self.targets.is_first_failure(sample)
+            && !self.targets.is_target_dropped_at(scope, sample);
+        (waits && now < due).then_some(((own, watermark), due))
     }
 
     /// Waits for the interval to be known. Without it, there is no telling whether another source's

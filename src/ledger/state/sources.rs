@@ -363,6 +363,13 @@ impl Sources {
         self.promoted_in(self[slot].seat)
     }
 
+    /// Returns whether a source has no live replica, but had one that sent samples after `time`.
+    pub fn is_left_alone_since(&self, slot: Slot, time: i64) -> bool {
+        let own = &self[slot];
+        let was_replica = |it: &Source| it.id != own.id && it.seat == own.seat && it.reached > time;
+        own.replicas.is_empty() && self.0.iter().any(was_replica)
+    }
+
     /// Returns whether any batch of held samples is in flight.
     pub fn has_replays(&self) -> bool {
         self.0.iter().any(|it| it.replays > 0)

@@ -348,7 +348,12 @@ impl Targets {
     /// finds the scrape behind series whose labels do not name the scraped target, as a
     /// Pushgateway's.
     pub fn is_from_failed_scrape(&self, sample: Stamp, series: IntervalEstimator) -> bool {
-        sample.is_marker() && !series.is_scraped() && self.failures.contains(&sample)
+        sample.is_marker() && !series.is_scraped() && self.is_first_failure(sample)
+    }
+
+    /// Returns whether a sample has the timestamp of the first of some failed scrapes of its source.
+    pub fn is_first_failure(&self, sample: Stamp) -> bool {
+        self.failures.contains(&Stamp::new(sample.time(), sample.source(), Kind::StaleMarker))
     }
 
     /// Returns whether a standby's value has the timestamp of a scrape that only the standby made.
