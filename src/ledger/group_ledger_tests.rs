@@ -1149,6 +1149,21 @@ fn a_target_is_lacked_from_the_second_failed_scrape_until_the_next_good_one() {
 }
 
 #[test]
+fn no_target_is_lacked_once_a_new_external_label_has_reached_both_replicas() {
+    for changes in [[6, 12], [12, 6]] {
+        let mut scene = Scene::empty();
+        for round in 0..20 {
+            for ((source, offset), change) in [(A, 0), (B, 4)].into_iter().zip(changes) {
+                let series = SeriesId(if round < change { 1 } else { 2 });
+                scene.deliver(source, &[Sample { series, ..up(16 * round + offset) }]);
+            }
+            let lacking = [A, B].map(|it| scene.ledger.survey()[&it].targets.worst.len());
+            assert!(round < 12 || lacking == [0, 0], "{lacking:?} in round {round} of {changes:?}");
+        }
+    }
+}
+
+#[test]
 fn a_target_that_only_the_standby_knows_is_named_with_its_next_scrape() {
     let mut scene = Scene::empty();
     let first = (0..10).find(|round| !scene.play_targets(*round, None).worst.is_empty());
