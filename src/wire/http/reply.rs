@@ -176,7 +176,7 @@ impl Refusal {
             Refusal::Behind => (503, "earlier samples are still waiting for the storage"),
             Refusal::Ahead => (
                 503,
-                "its samples are more than --hold-window ahead of samples that are still buffered",
+                "new samples are more than --hold-window ahead of samples that are still buffered",
             ),
             Refusal::PromotionReserved => (503, "waiting for the replica that was promoted before"),
             Refusal::HoldFull => (503, "the buffer is full"),
