@@ -1149,17 +1149,17 @@ fn a_target_is_lacked_from_the_second_failed_scrape_until_the_next_good_one() {
 }
 
 #[test]
-fn no_target_is_lacked_once_a_new_external_label_has_reached_both_replicas() {
-    for changes in [[6, 12], [12, 6]] {
+fn a_new_external_label_makes_a_target_lacked_only_if_it_stays_with_one_replica() {
+    for (changes, expected) in [([6, 12], None), ([12, 6], None), ([6, 99], Some(17))] {
         let mut scene = Scene::empty();
-        for round in 0..20 {
+        let first = (0..24).find(|round| {
             for ((source, offset), change) in [(A, 0), (B, 4)].into_iter().zip(changes) {
-                let series = SeriesId(if round < change { 1 } else { 2 });
+                let series = SeriesId(if *round < change { 1 } else { 2 });
                 scene.deliver(source, &[Sample { series, ..up(16 * round + offset) }]);
             }
-            let lacking = [A, B].map(|it| scene.ledger.survey()[&it].targets.worst.len());
-            assert!(round < 12 || lacking == [0, 0], "{lacking:?} in round {round} of {changes:?}");
-        }
+            scene.ledger.survey().values().any(|it| it.targets.lacking != [0; 3])
+        });
+        assert_eq!(first, expected, "{changes:?}");
     }
 }
 

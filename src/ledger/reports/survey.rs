@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::base::limits::RESHARD_MAX;
 use crate::election::source::SourceId;
 use crate::ledger::state::scrapes::{DEFAULT_INTERVAL_MS, GoodScrapeSpan, Scrapes};
 use crate::ledger::state::series::{Series, Stamp};
@@ -241,8 +242,15 @@ fn find_target_problem(
     });
     // The target may just have ended, unless the replica has reached it after this source's second miss.
     let is_alive = other.last >= since + interval_ms;
+    // New labels reach one replica first, and each then has an `up` that the other lacks.
+    let is_being_relabelled = || {
+        let is_good = |up, source| good_stretch(up, sources, source).is_some();
+        other.last - since < RESHARD_MAX.0 as i64
+            && target.scrapes.iter().any(|it| is_good(it, source) && !is_good(it, healthy_source))
+    };
     let (lack, since) = match failed {
         Some(failed) if failed >= second && is_alive => (TargetProblem::Unreachable, since),
+        _ if is_alive && is_being_relabelled() => return None,
         _ if is_alive
             && own.has_passed(required_watermark(since + 2 * interval_ms, interval_ms)) =>
         {
