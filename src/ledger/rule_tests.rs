@@ -567,8 +567,8 @@ fn the_scrape_that_a_stop_has_failed_gives_way_to_the_replica_that_was_restartin
 fn a_failed_scrape_is_stored_once_its_source_has_gone_on_without_its_replica() {
     let pair = rolling_restart(None);
     assert_eq!([UP, 7].map(|it| pair.seconds(it, 3)), ["112 128 144", "112 128! 144"]);
-    let failed = pair.stored.iter().filter(|it| it.0.time.0 == 128_000);
-    assert!(failed.map(|it| it.1).max() <= Some(Millis(160_000)));
+    let mut next = pair.stored.iter().filter(|it| it.0.time.0 == 144_000);
+    assert!(next.all(|it| it.1 == Millis(144_000)), "no value waits behind it");
 }
 
 /// Plays a container that is renewed every 0.6 to 1.4 intervals, while some of `a`'s scrapes fail.

@@ -287,6 +287,7 @@ impl Rule<'_> {
             - self.sources[own].old_timestamps_ms();
         let waits = kind != Kind::Value
             && self.sources.is_left_alone_since(own, sample.time() - RESTART_MS_MAX)
+            && self.series.is_newest(sample)
             && !self.sources[own].has_passed(watermark)
             && self.targets.is_first_failure(sample)
             && !self.targets.is_target_dropped_at(scope, sample);
