@@ -47,6 +47,7 @@ use crate::ledger::state::intervals::PackedInterval;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::outage::Outage;
 use crate::ledger::state::overlap::OverlapCount;
+use crate::ledger::state::pairing::MOVE_MS_MAX;
 use crate::ledger::state::progress::Tail;
 use crate::ledger::state::rate_limit::RateLimit;
 use crate::ledger::state::retries::Fingerprint;
@@ -579,7 +580,13 @@ impl GroupLedger {
             ended.iter().for_each(|index| self.counters.forget(*index));
             // Held samples refer to their targets, so these must outlive them.
             if part == 0 && self.held.iter().all(|(_, it)| !has_ended(minute_of(it.arrived))) {
-                self.targets.sweep(has_ended, |it| self.sources[it].rank != usize::MAX);
+                // The scrapes of a removed shard show which targets are moving.
+                let is_known = |it| {
+                    self.sources[it].rank != usize::MAX
+                        || self.sources.promoted_in_seat_of(it).is_none()
+                            && self.sources[it].reached > self.present - MOVE_MS_MAX
+                };
+                self.targets.sweep(has_ended, is_known);
                 self.table.shrink();
             }
         }

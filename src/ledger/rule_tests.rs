@@ -401,6 +401,55 @@ fn a_rollout_is_stored_as_the_promoted_source_sees_it_whichever_replica_it_reach
     }
 }
 
+/// Plays a reshard in which target 3 moves to the shard of `a` and `b`, and target 2 leaves it. It reaches
+/// those two and the other shard's pair in the rounds `changes`. Returns how many samples each target has.
+fn reshard(changes: [i64; 4], has_shard_label: bool, is_removed: bool) -> [usize; 2] {
+    let mut pair = Pair::new();
+    for second in 0..16 * (ROUNDS + 10) {
+        let (round, place) = (second / 16, second as usize % 16);
+        pair.now = Millis(1000 * second as u64);
+        pair.ledger.set_present(UnixMillis(1000 * second));
+        let ranked = [0, 2, 1, 3].into_iter().filter(|it| *it < 2 || !is_removed || round < EVENT);
+        pair.ledger.on_election(&Vec::from_iter(ranked.map(|it| RankedSource {
+            id: SourceId(it + 1),
+            seat: it as u32 / 2,
+            is_live: true,
+            defers_to_preferred: false,
+        })));
+        if place < 2 || place < 4 && !(is_removed && round >= EVENT) {
+            let (shard, since) = (place as u64 / 2, round - changes[place]);
+            let labelled = |target, it: Sample| {
+                let it = of_target(target, it);
+                let label = 1000 * u128::from(has_shard_label) * u128::from(shard);
+                Sample { series: SeriesId(it.series.0 + label), ..it }
+            };
+            let common = (10..19).map(|it| of_target(it + 10 * shard, value(UP, second)));
+            let own = if since < 0 { 2 + shard } else { 3 - shard };
+            let scrape = [7, UP].map(|it| labelled(own, value(it, second)));
+            let markers = [7, UP].map(|it| labelled(2 + shard, marker(it, second - 16)));
+            let markers = markers.into_iter().filter(|_| since == 1);
+            pair.push(SourceId(place as u64 + 1), common.chain(scrape).chain(markers).collect());
+        }
+        pair.tick();
+    }
+    [27, 37].map(|series| {
+        let values = pair.stored.iter().map(|it| it.0).filter(|it| it.kind == Kind::Value);
+        values.filter(|it| it.series.0 % 1000 == series && it.time.0 < 16_000 * ROUNDS).count()
+    })
+}
+
+#[test]
+fn a_target_that_only_standbys_scrape_during_a_reshard_has_each_round_once() {
+    let (early, late, all) = (EVENT, EVENT + 6, ROUNDS as usize);
+    for has_label in [false, true] {
+        // Both promoted sources have target 3 meanwhile, and only a label keeps their samples apart.
+        let both = if has_label { 6 } else { 0 };
+        assert_eq!(reshard([early, late, late, early], has_label, false), [all, all + both]);
+        assert_eq!(reshard([late, early, late, early], has_label, false), [all, all]);
+        assert_eq!(reshard([late, early, 99, 99], has_label, true), [late as usize, all]);
+    }
+}
+
 #[test]
 fn a_target_that_the_promoted_source_merely_lacks_is_filled_in_at_once() {
     let pair = Pair::play(|source, round, second| {

@@ -24,7 +24,7 @@
 //! | lacks a series that a filled scrape started (an *orphan*) | is passed, and the series gets a stale marker | `next_in_scraped_round` |
 //! | lacks the target, and the standby's scrape has failed | is passed | `next_by_targets` |
 //! | lacks the target, and has one that the standby lacks | waits a window, and is passed if they agree by then | `next_by_targets` |
-//! | merely lacks the target | is sent | `next_by_targets` |
+//! | merely lacks the target, or that is moving between shards | is sent | `next_by_targets` |
 //!
 //! The rule uses the scrapes that a source has sent, not the stored `up`. What is stored is known
 //! only after the endpoints respond, so each stale marker would wait for a round trip, and a
@@ -369,12 +369,9 @@ impl Rule<'_> {
 
     /// Decides about such a value. `first` begins the held samples.
     fn next_by_targets(&self, (first, link): (Link, Link), now: Millis) -> Verdict {
-        let Some((promoted, up, StandbyOnly { since, until, is_over, is_dropped, interval })) =
-            self.target_of_standby_only(link)
-        else {
-            return Abstains;
-        };
-        let (HeldSample { time, kind, .. }, own) =
+        let Some((promoted, up, only)) = self.target_of_standby_only(link) else { return Abstains };
+        let StandbyOnly { since, until, is_over, is_dropped, interval } = only;
+        let (HeldSample { time, kind, scope, .. }, own) =
             (self.held[link], self.held[link.request].source);
         let Pairing { differed_at, compared_until, .. } = self.sources[own].pairing;
         let fill = self.stored.newest.filter(|it| !it.is_marker() && it.source() != promoted);
@@ -394,7 +391,9 @@ impl Rule<'_> {
                 reason: Reason::FailedTarget,
             });
         }
-        if until - since >= self.waits.window_ms() {
+        if until - since >= self.waits.window_ms()
+            || only.is_between_shards((up, self.targets.ups(scope)), self.sources, promoted, time)
+        {
             return sent;
         }
         let waits = self.waits_for_targets(link, interval, now);

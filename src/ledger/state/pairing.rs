@@ -6,12 +6,19 @@
 //! lacks. If only the standby has more, the promoted source has simply lost a target.
 //!
 //! Agents that divide their targets differ both ways for good. They share too few to be a *pair*.
+//!
+//! In a reshard the replicas differ both ways too. But another shard has had that very target, or is
+//! getting it, so it has replaced none: it is *between shards*, and only standbys may scrape it.
 
+use crate::base::limits::RESHARD_MAX;
 use crate::ledger::state::intervals::Interval;
 use crate::ledger::state::scrapes::{ScrapeLog, Scrapes};
 use crate::ledger::state::sources::{Pairing, Slot, Sources, required_watermark};
 use crate::ledger::state::targets::Target;
 use crate::wire::remote_write::samples::Kind;
+
+/// A target that has left one shard reaches the next within this time, even if both reloads are late.
+pub const MOVE_MS_MAX: i64 = 2 * RESHARD_MAX.0 as i64;
 
 /// A time in which only a standby has had an `up` series.
 #[derive(Clone, Copy, Debug)]
@@ -82,6 +89,35 @@ impl StandbyOnly {
             is_dropped: up.log(promoted).is_some_and(|it| it.newest().1 == Kind::StaleMarker),
             interval,
         })
+    }
+
+    /// Returns whether the target of this `up` is between shards at `time`. `ups` are all of its `up`
+    /// series, since each shard may have a label of its own.
+    pub fn is_between_shards<'t>(
+        self,
+        (up, ups): (&Scrapes, impl Iterator<Item = &'t Scrapes>),
+        sources: &Sources,
+        promoted: Slot,
+        time: i64,
+    ) -> bool {
+        let has_round = |log: &ScrapeLog| {
+            let last = log.last_good_up_to(time + self.interval.half());
+            let goes_on = sources[log.source].is_live && last == Some(log.newest().0);
+            last >= Some(time - if goes_on { self.interval.gap } else { self.interval.half() })
+        };
+        let mut has_moved = false;
+        for log in ups.flat_map(Scrapes::logs) {
+            let is_foreign = sources[log.source].seat != sources[promoted].seat;
+            // Under other labels the round would be stored twice. Of two standbys, the old shard's counts.
+            let is_rival = is_foreign
+                && up.log(log.source).is_none()
+                && (sources.is_promoted(log.source) || !self.is_dropped);
+            if (is_rival || log.source == promoted) && has_round(log) {
+                return false;
+            }
+            has_moved |= is_foreign && log.newest().0 >= self.since - MOVE_MS_MAX;
+        }
+        has_moved
     }
 }
 

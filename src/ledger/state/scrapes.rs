@@ -94,6 +94,10 @@ impl Scrapes {
         self.logs.iter().find(|it| it.source == source)
     }
 
+    pub fn logs(&self) -> impl Iterator<Item = &ScrapeLog> {
+        self.logs.iter()
+    }
+
     /// Drops the logs of unknown sources, since replicas may get a new name at each restart.
     /// Returns how many logs are left.
     pub fn keep_logs(&mut self, is_known: impl Fn(Slot) -> bool) -> usize {
