@@ -451,6 +451,16 @@ fn a_target_that_only_standbys_scrape_during_a_reshard_has_each_round_once() {
 }
 
 #[test]
+fn an_up_that_a_new_external_label_has_replaced_shows_no_missed_scrape() {
+    let pair = Pair::play(|source, round, second| {
+        let up = SeriesId(if round < EVENT { UP } else { 2 });
+        let own = (source == B && round > EVENT + 4).then_some(value(8, second));
+        own.into_iter().chain([Sample { series: up, ..value(UP, second) }]).collect()
+    });
+    assert_eq!(pair.seconds(8, 9), "");
+}
+
+#[test]
 fn a_target_that_the_promoted_source_merely_lacks_is_filled_in_at_once() {
     let pair = Pair::play(|source, round, second| {
         let own = [value(7, second), value(UP, second)].map(|it| of_target(3, it));

@@ -219,14 +219,10 @@ fn find_target_problem(
     source: Slot,
 ) -> Option<ProblemTarget> {
     let (own, log, interval_ms) = (&sources[source], scrapes.log(source), scrapes.interval()?.ms);
-    // A change of the external labels replaces each `up` without a stale marker.
-    let is_replaced = |replica, last| {
-        target.scrapes.iter().filter_map(|it| it.log(replica)).any(|it| it.began > last)
-    };
     let replicas = own.replicas.iter();
     let (healthy_source, other) = replicas
         .filter_map(|it| Some((*it, good_stretch(scrapes, sources, *it)?)))
-        .find(|(replica, stretch)| !is_replaced(*replica, stretch.last))?;
+        .find(|(replica, stretch)| !target.has_new_up_after(*replica, stretch.last))?;
     let last = log.and_then(|it| it.last_stretch()).map(|it| it.last + interval_ms);
     // The first round that the replica has and this source lacks.
     let since = other.first.max(own.back_since?).max(last.unwrap_or(i64::MIN));

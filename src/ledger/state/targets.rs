@@ -115,6 +115,12 @@ impl Target {
         self.scrapes.first().is_some_and(|it| it.up != SeriesIndex::NONE)
     }
 
+    /// Returns whether a source has begun an `up` after this time. A change of the external labels
+    /// replaces each `up` in that way, without a stale marker.
+    pub fn has_new_up_after(&self, source: Slot, time: i64) -> bool {
+        self.scrapes.iter().filter_map(|it| it.log(source)).any(|it| it.began > time)
+    }
+
     fn on_scrape(
         &mut self,
         up: SeriesIndex,
@@ -299,13 +305,14 @@ impl Targets {
 
     /// Returns whether a better source has scraped the round of a sample.
     pub fn presence(&self, scope: Scope, question: PresenceQuery) -> Presence {
-        let all = &self.target(scope).scrapes;
-        // Ignore an `up` that fails for the standby too: its samples cannot come from there.
+        let (target, all) = (self.target(scope), &self.target(scope).scrapes);
+        // Ignore an `up` that fails for the standby too, or has ended: its samples cannot come from there.
         let counts = |it: &&Scrapes| {
             let own = it.log(question.sample.source());
             let gap = it.interval().map_or(0, |it| it.gap);
             let reaches = |log: &ScrapeLog| {
-                log.newest().1 == Kind::Value
+                let (last, kind) = log.newest();
+                kind == Kind::Value && !target.has_new_up_after(log.source, last)
                     || log.last_good_scrape_time() >= Some(question.sample.time() - gap)
             };
             all.len() == 1 || own.is_some_and(reaches)
