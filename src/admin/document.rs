@@ -69,6 +69,12 @@ pub struct Incident {
     pub start: i64,
     pub end: Option<i64>,
     pub times: u32,
+    /// When it began for the last of several times.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recurred: Option<i64>,
+    /// It is not the case now, and stays open because it keeps coming back.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
     pub node: Option<String>,
 }
 

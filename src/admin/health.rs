@@ -34,7 +34,7 @@ impl Component {
             group: incident.group.clone().unwrap_or_default(),
             state: state.into(),
             severity: incident.severity.clone(),
-            since: Some(incident.start),
+            since: Some(incident.recurred.unwrap_or(incident.start)),
             text: String::new(),
         }
     }
@@ -69,7 +69,7 @@ pub fn replicas_up(state: &AdminState, open: &[Incident]) -> (u64, Vec<Component
 }
 
 fn replicas_down(open: &[Incident]) -> Vec<Component> {
-    let down = open.iter().filter(|it| it.kind == Kind::LostStandby.name() && !it.name.is_empty());
+    let down = open.iter().filter(|it| it.is_present(Kind::LostStandby) && !it.name.is_empty());
     down.map(|it| Component::unwell("down", it)).collect()
 }
 
@@ -124,7 +124,7 @@ pub fn nodes(
 ) -> Vec<Component> {
     let gone = open
         .iter()
-        .filter(|it| it.kind == Kind::NodeGone.name() && it.node.is_none() && !it.name.is_empty());
+        .filter(|it| it.is_present(Kind::NodeGone) && it.node.is_none() && !it.name.is_empty());
     let mut all = Vec::from_iter(gone.map(|it| Component::unwell("down", it)));
     all.push(Component::up("this node", Some(state.began_at.0), ""));
     for address in state.cluster.iter().flat_map(|it| it.other_nodes().to_vec()) {

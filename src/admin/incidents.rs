@@ -16,7 +16,7 @@ use crate::base::text::plain;
 use crate::base::time::UnixMillis;
 use crate::diagnosis::{all, node};
 use crate::election::source::GroupName;
-use crate::incidents::finding::{Finding, Reach, line};
+use crate::incidents::finding::{Finding, Reach, Timing, line};
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::tracker::{Incident, QUIET, Tracker};
 use crate::runtime::log::{Level, local_time};
@@ -110,18 +110,40 @@ fn json(incident: &Incident, now: UnixMillis) -> document::Incident {
     let Incident { finding, start, end, last, times, .. } = incident;
     let ((tenant, group), shown) =
         (finding.key.group.clone().unzip(), |it: &str| plain(it).into_owned());
-    let is_pausing = end.is_none() && now >= last.after(QUIET);
-    let pause =
-        is_pausing.then(|| format!(" (this keeps recurring, last at {})", local_time(*last)));
+    let is_event = matches!(finding.timing, Timing::Event { .. });
+    let paused =
+        end.is_none() && if is_event { now >= last.after(QUIET) } else { incident.is_pausing };
+    let text = match (paused, is_event) {
+        (false, _) => finding.text.clone(),
+        (true, true) => {
+            format!("{} (this keeps recurring, last at {})", finding.text, local_time(*last))
+        }
+        (true, false) => {
+            format!(
+                "this keeps recurring, and was last true at {}: {}",
+                local_time(*last),
+                finding.text
+            )
+        }
+    };
+    let (title, label) = match end {
+        Some(_) => (finding.past_title(), finding.label()),
+        None if paused && !is_event => {
+            let (subject, past) = (&finding.subject, finding.past_predicate());
+            let often = |it: String| it + " again and again";
+            (often(finding.past_title()), often(format!("{subject} {past}")))
+        }
+        None => (finding.title(), finding.label()),
+    };
     document::Incident {
         kind: finding.key.kind.name().into(),
         severity: finding.severity.name().into(),
         tenant,
         group,
         name: finding.key.name.clone(),
-        title: shown(&if end.is_some() { finding.past_title() } else { finding.title() }),
-        label: shown(&finding.label()),
-        text: shown(&finding.text) + &pause.unwrap_or_default(),
+        title: shown(&title),
+        label: shown(&label),
+        text: shown(&text),
         remedy: shown(&finding.remedy),
         command: finding.command.as_deref().map(shown),
         ctl: finding.reach.clone(),
@@ -130,6 +152,8 @@ fn json(incident: &Incident, now: UnixMillis) -> document::Incident {
         start: start.0,
         end: end.map(|it| it.0),
         times: *times,
+        recurred: incident.recurred_at().map(|it| it.0),
+        paused,
         node: None,
     }
 }
@@ -142,6 +166,11 @@ impl document::Incident {
 
     pub fn is_fault(&self) -> bool {
         self.severity() > Severity::Note
+    }
+
+    /// Returns whether it is of this kind, and the case right now.
+    pub fn is_present(&self, kind: Kind) -> bool {
+        self.kind == kind.name() && !self.paused
     }
 
     /// Lets the offered command reach its node in another way.
@@ -196,6 +225,26 @@ pub fn fault_lines(all: &[document::Incident]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replica_that_restarts_again_and_again_is_called_down_only_while_it_is() {
+        let (mut tracker, mut said) = (Tracker::default(), Vec::new());
+        for second in 0..=310 {
+            let down = Kind::LostStandby.found("b is silent").of("replica", "b");
+            let now = UnixMillis(1000 * second);
+            tracker.observe(Vec::from_iter((second % 100 < 20).then_some(down)), now);
+            if [210, 225, 310].contains(&second) {
+                let it = json(&tracker.open()[0], now);
+                said.push((it.is_present(Kind::LostStandby), it.recurred, it.title));
+            }
+        }
+        let expected = [
+            (true, Some(200_000), "replica 'b' is down".to_owned()),
+            (false, Some(200_000), "replica 'b' was down again and again".to_owned()),
+            (true, Some(300_000), "replica 'b' is down".to_owned()),
+        ];
+        assert_eq!(said, expected);
+    }
 
     #[test]
     fn a_fault_of_a_thousand_groups_is_reported_in_a_few_lines() {

@@ -26,7 +26,7 @@ pub fn of(
     let is_alone = view.role == NodeRole::Leader
         && view.promoted.is_some()
         && !has_standby
-        && open.iter().all(|it| it.kind != Kind::LostStandby.name());
+        && open.iter().all(|it| !it.is_present(Kind::LostStandby));
     let refused = promoted.iter().find(|it| it.presence().refused);
     let notes = [
         is_failing_over.then_some("a failover is under way"),

@@ -51,7 +51,7 @@ impl Overview {
         let shared = incidents::shown(&Vec::from_iter(self.open.iter().filter(is_shared).cloned()));
         let (upstreams, (replicas_up, replicas)) =
             (state.upstreams.load(), health::replicas_up(state, &self.open));
-        let of_kind = |kind: Kind| self.open.iter().filter(move |it| it.kind == kind.name());
+        let of_kind = |kind: Kind| self.open.iter().filter(move |it| it.is_present(kind));
         let (faults, news): (Vec<_>, Vec<_>) =
             shared.into_iter().take(ITEMS_MAX).partition(|it| it.is_fault());
         let own_faults = Vec::from_iter(self.open.iter().filter(|it| it.is_fault()).cloned());

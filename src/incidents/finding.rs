@@ -186,9 +186,12 @@ impl Finding {
     }
 
     pub fn past_title(&self) -> String {
+        format!("{}{} {}", self.subject, self.place(), self.past_predicate())
+    }
+
+    pub fn past_predicate(&self) -> String {
         let (verb, rest) = self.predicate.split_once(' ').unwrap_or_default();
-        let verb = if verb == "are" { "were" } else { "was" };
-        format!("{}{} {verb} {rest}", self.subject, self.place())
+        format!("{} {rest}", if verb == "are" { "were" } else { "was" })
     }
 
     /// Returns what is the case and what to do, in one line.

@@ -34,6 +34,8 @@ pub struct Incident {
     pub last: UnixMillis,
     /// The number of times that it has begun.
     pub times: u32,
+    /// The last look has not found it. It is open because it may come back.
+    pub is_pausing: bool,
     /// Its latest long pause, and when that ended.
     pause: Option<(Millis, UnixMillis)>,
     /// When and how it last stood in the log. `None` for a suspicion.
@@ -79,7 +81,7 @@ impl Tracker {
             // The clock may have been set back.
             incident.last = incident.last.min(now);
             if between(incident.last, now) < incident.quiet_time(now) {
-                self.open.insert(key, incident);
+                self.open.insert(key, Incident { is_pausing: true, ..incident });
                 continue;
             }
             incident.end = Some(incident.last);
@@ -123,7 +125,8 @@ impl Tracker {
 impl Incident {
     fn new(finding: Finding, earliest: Option<UnixMillis>, at: UnixMillis) -> Incident {
         let start = finding.since.max(finding.since.and(earliest)).map_or(at, |it| it.min(at));
-        Incident { finding, start, end: None, last: at, times: 1, pause: None, told: None }
+        let (is_pausing, pause, told) = (false, None, None);
+        Incident { finding, start, end: None, last: at, times: 1, is_pausing, pause, told }
     }
 
     fn on_found(&mut self, mut finding: Finding, at: UnixMillis, now: UnixMillis) {
@@ -142,7 +145,12 @@ impl Incident {
         if matches!(finding.timing, Timing::State { grace } if self.lasted(now) < grace) {
             finding.severity = Severity::Note;
         }
-        self.finding = finding;
+        (self.finding, self.is_pausing) = (finding, false);
+    }
+
+    /// Returns when its present occurrence began, if that is not the first.
+    pub fn recurred_at(&self) -> Option<UnixMillis> {
+        self.pause.map(|(pause, at)| self.finding.since.unwrap_or(at).clamp(at.before(pause), at))
     }
 
     /// Returns the length of its present occurrence.
