@@ -140,6 +140,8 @@ impl Summary<'_> {
                 let end = match received.saturating_sub(stored.saturating_add(covered)) {
                     // A saving is no news beside a loss of one sample in a hundred.
                     missed if missed > received / 100 => format!(", {} missed", grouped(missed)),
+                    // A new leader may have discarded some that its predecessor had stored.
+                    _ if stored == 0 => String::new(),
                     _ => format!(": {:.0}% were duplicates", saved * 100.0),
                 };
                 format!(
@@ -215,6 +217,8 @@ mod tests {
             Summary { own: &Report { received: 2, covered: 1, ..Report::default() }, others: &[] }
                 .samples();
         assert_eq!(samples.text, "2 samples received, 0 stored, 1 missed.");
+        let own = &Report { received: 4, covered: 4, ..Report::default() };
+        assert_eq!(Summary { own, others: &[] }.samples().text, "4 samples received, 0 stored.");
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
         }
         LossCause::Invalid => ("dropped as invalid", "Fix or drop these series in Prometheus."),
         LossCause::Late => {
-            ("too late to be stored", "Find out why the standby lags, or raise --hold-window.")
+            ("too late to be stored", "If a standby lags, find out why, or raise --hold-window.")
         }
         LossCause::Refused => {
             ("given up", "Drop these series at the standby, or let the storage accept them.")

@@ -23,7 +23,10 @@ pub fn faults(Snapshot { seats, lost_groups, time, .. }: &Snapshot) -> Vec<Findi
             own.extend(replicas_down(seat, *time));
             // While other seats go on, a shard is judged by its targets.
             if !seat.sources.iter().any(|it| may_be_shard(it, seat)) || seat.is_silent_with_group {
-                own.extend(nothing_promoted(seat, *time));
+                let is_first_shard =
+                    seat.has_other_seats && seat.parent.is_none() && !seat.is_silent_with_group;
+                let found = nothing_promoted(seat, *time);
+                own.extend(found.map(|it| if is_first_shard { of_first_shard(it) } else { it }));
             }
         }
         own.extend(replicas::mismatches(seat));
@@ -33,7 +36,10 @@ pub fn faults(Snapshot { seats, lost_groups, time, .. }: &Snapshot) -> Vec<Findi
         }
         all.extend(own.into_iter().map(|it| it.in_group(Some(seat.name.labels()))));
         let shards = seat.ledger.silent_seats.iter().filter(|_| seat.parent.is_none());
-        silent.extend(shards.map(|it| silent_seat(&seat.name.tenant, it, *time)));
+        silent.extend(shards.map(|it| {
+            let found = silent_seat(&seat.name.tenant, it, *time);
+            if it.seat.as_bytes() == &*seat.name.group { of_first_shard(found) } else { found }
+        }));
     }
     silent.retain(|found| all.iter().all(|it| it.key != found.key));
     [all, silent].concat()
@@ -77,6 +83,11 @@ fn silent_seat(tenant: &[u8], shard: &SilentSeat, time: Time) -> Finding {
     }));
     let found = silent(text, Some(&name)).fault_after(SOURCE_MISSED_AFTER);
     Finding { since: Some(*since), ..found }.in_group(Some(name.labels()))
+}
+
+/// The first shard has the name of its whole group, so the headline has to say that only it is meant.
+fn of_first_shard(found: Finding) -> Finding {
+    Finding { subject: "all replicas of the first shard".into(), ..found }
 }
 
 /// Reports that a group has been forgotten because none of its sources pushes any more.

@@ -20,6 +20,7 @@ use crate::incidents::kind::Kind;
 use crate::incidents::loss::{Loss, LossCause};
 use crate::incidents::tracker::Tracker;
 use crate::incidents::verdict::{Open, Past, verdict};
+use crate::ledger::reports::silent_seats::SilentSeat;
 use crate::ledger::reports::status::LedgerStatus;
 use crate::ledger::reports::survey::{ProblemTarget, SourceSurvey, TargetCount, TargetProblem};
 use crate::ledger::state::flow::{EndpointHealth, Hindrance, PromotedFlow};
@@ -282,6 +283,10 @@ const SITUATIONS: &[Situation] = &[
         (it.seat().promoted, it.seat().silent_since) = (None, Some(second(500)));
         it.seat().sources.iter_mut().for_each(|it| it.last_heard = second(490));
     }, "all replicas in group 'g' are silent", &["since 490", "ctl retire --group g --admin 10.0.0.1:1"]),
+    ("the first shard is silent", |it| {
+        let shard = SilentSeat { seat: "g".into(), since: UnixMillis(490_000), example: None };
+        it.ledger().silent_seats.push(shard);
+    }, "all replicas of the first shard in group 'g' are silent", &["has sent its targets since 490"]),
     ("a group is forgotten", |it| {
         let lost = LostStandby { names: vec!["a".into(), "b".into()], ..LostStandby::default() };
         it.lost_groups.push((it.seats.remove(0).name, Arc::new(lost)));

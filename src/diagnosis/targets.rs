@@ -87,7 +87,9 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
         live().filter(|it| it.live_since.is_some_and(|it| time.now.since(it) < RESHARD_MAX));
     let is_resharding = live().count() > 2 && newcomers.count() > 0;
     let sentence = |Lack { source, text, worst, .. }| {
-        let named = Vec::from_iter(worst.iter().take(2).map(target));
+        let named = worst.iter().filter(|it| it.name.is_some()).take(2);
+        let mut named = Vec::from_iter(named.map(target));
+        named.extend(worst.first().filter(|_| named.is_empty()).map(target));
         let colon = if named.is_empty() { "" } else { ": " };
         let text = format!("in {}, {text}{colon}{}", describe_group(&seat.name), named.join("; "));
         let is_unsteady = worst.iter().all(|it| it.lack == TargetProblem::Unsteady);
