@@ -10,6 +10,8 @@
 //! * A server that was paused makes its next scrape off schedule. If a scrape then fails, its stale
 //!   marker can be stored in place of a sample, and its `up` = 0 beside the standby's 1. The
 //!   simulated world `pauses, failed scrapes` counts both.
+//! * If a standby is stopped in mid-scrape and the promoted source right after it, the standby's marker can
+//!   end a series with its own timestamps until the next value.
 //! * A sample that was lost in transit is not filled if a stale marker follows within two
 //!   intervals.
 //! * If the promoted source lacks a series after a failed scrape, the standby's sample is discarded
