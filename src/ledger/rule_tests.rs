@@ -580,18 +580,22 @@ fn a_failed_scrape_ends_no_series_whose_own_timestamps_are_uneven() {
     assert_eq!(pair.seconds(7, 2), "146 158");
 }
 
-/// Plays a rolling restart. `b` is away after second 100, and `a` fails its scrape at 128. `back` is the first
+/// Plays a rolling restart. `b` is stopped at second 120, and `a` fails its scrape at 128. `back` is the first
 /// scrape of the restarted `b`, which takes 9 s to push. If it comes, `a` has been stopped.
-fn rolling_restart(back: Option<i64>) -> Pair {
+fn rolling_restart(back: Option<i64>, has_standby_failed: bool) -> Pair {
     let scrape = |second: i64| {
         vec![value(7, second), value(8, second - 5 - second / 16 * 5 % 7), value(UP, second)]
     };
+    let failed = |second| vec![marker(7, second), marker(8, second), down(second)];
     let mut pair = Pair::new();
     for second in 0..16 * ROUNDS {
         pair.now = Millis(1000 * second as u64);
         pair.ledger.set_present(UnixMillis(1000 * second));
         let returned = back.map(|it| second - 9 - it).filter(|it| *it >= 0);
-        let live = [(A, back.is_none() || second < 133), (B, second < 105 || returned.is_some())];
+        let live = [
+            (A, back.is_none() || second < 133),
+            (B, second < 125 || back.is_some_and(|it| second >= it + 7)),
+        ];
         let mut ranked = live.map(|(id, is_live)| RankedSource {
             id,
             seat: 0,
@@ -601,7 +605,8 @@ fn rolling_restart(back: Option<i64>) -> Pair {
         ranked.sort_by_key(|it| !it.is_live);
         pair.ledger.on_election(&ranked);
         match second {
-            128 => pair.push(A, vec![marker(7, second), marker(8, second), down(second)]),
+            117 if has_standby_failed => pair.push(B, failed(second)),
+            128 => pair.push(A, failed(second)),
             _ if second % 16 == 0 && live[0].1 => pair.push(A, scrape(second)),
             ..=100 if second % 16 == 4 => pair.push(B, scrape(second)),
             _ if returned.is_some_and(|it| it % 16 == 0) => pair.push(B, scrape(second - 9)),
@@ -617,14 +622,25 @@ fn the_scrape_that_a_stop_has_failed_gives_way_to_the_replica_that_was_restartin
     for (back, scraped, own) in
         [(126, "112 126 142", "121 132 150"), (132, "112 132 148", "122 140 158")]
     {
-        let pair = rolling_restart(Some(back));
+        let pair = rolling_restart(Some(back), false);
         assert_eq!([UP, 7, 8].map(|it| pair.seconds(it, 3)), [scraped, scraped, own]);
     }
 }
 
 #[test]
+fn a_restart_that_fails_a_scrape_of_each_replica_stores_no_value_behind_a_marker() {
+    for back in [126, 132, 140] {
+        let pair = rolling_restart(Some(back), true);
+        for series in [UP, 7, 8] {
+            let own = pair.stored.iter().filter(|it| it.0.series.0 == series);
+            assert!(own.map(|it| it.0.time).is_sorted(), "{back}: {}", pair.seconds(series, 5));
+        }
+    }
+}
+
+#[test]
 fn a_failed_scrape_is_stored_once_its_source_has_gone_on_without_its_replica() {
-    let pair = rolling_restart(None);
+    let pair = rolling_restart(None, false);
     assert_eq!([UP, 7].map(|it| pair.seconds(it, 3)), ["112 128 144", "112 128! 144"]);
     let mut next = pair.stored.iter().filter(|it| it.0.time.0 == 144_000);
     assert!(next.all(|it| it.1 == Millis(144_000)), "no value waits behind it");

@@ -252,7 +252,9 @@ impl Rule<'_> {
         // Another source need not be awaited once it has reached the marker's round. Had it sent a
         // value there, the marker would already have been discarded.
         let agrees = |newest: Stamp| {
-            let pause = interval.filter(|_| newest.is_marker()).map_or(0, Interval::soonest);
+            // A value with its own timestamp may follow a marker at once.
+            let has_pause = newest.is_marker() && !self.has_own_timestamps(link);
+            let pause = interval.filter(|_| has_pause).map_or(0, Interval::soonest);
             // In a rollout, the other source may have dropped the target long before.
             newest.time() + pause > marker.time()
                 || newest.is_marker()
@@ -274,7 +276,8 @@ impl Rule<'_> {
     ///
     /// A rollout stops one replica as soon as the other is ready, which is before that has pushed. The
     /// `up` = 0 and the stale markers would make the storage reject its first scrapes. So with a replica
-    /// away they wait for their own source: if that goes on, the failure was the target's.
+    /// away they wait for their own source: if that goes on, the failure was the target's. So does
+    /// a standby's marker in a series with its own timestamps, since the promoted source is stopped next.
     pub(super) fn awaited_by_failure(
         &self,
         link: Link,
@@ -285,8 +288,12 @@ impl Rule<'_> {
         let (own, due) = (sample.source(), self.due(link, interval));
         let watermark = required_watermark(sample.time(), interval.map_or(0, |it| it.ms))
             - self.sources[own].old_timestamps_ms();
+        let is_ahead_of_values = || {
+            sample.is_marker() && self.has_own_timestamps(link) && !self.sources.is_promoted(own)
+        };
         let waits = kind != Kind::Value
-            && self.sources.is_left_alone_since(own, sample.time() - RESTART_MS_MAX)
+            && (is_ahead_of_values()
+                || self.sources.is_left_alone_since(own, sample.time() - RESTART_MS_MAX))
             && self.series.is_newest(sample)
             && !self.sources[own].has_passed(watermark)
             && self.targets.is_first_failure(sample)
