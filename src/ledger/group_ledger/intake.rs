@@ -116,7 +116,7 @@ impl GroupLedger {
         let is_new = self.newest_sent(source, middle) < Some(time_of(middle));
         if self.sources[source].first.is_none() {
             self.note_first_request(source, samples, oldest, now);
-        } else if self.has_dropped_backlog(source, oldest) {
+        } else if self.has_dropped_backlog(source, samples, oldest) {
             self.note_absence(source, [self.sources[source].reached, oldest], None, now);
         }
         let (table, known) = (&self.table, &mut self.sources[source]);
@@ -147,12 +147,19 @@ impl GroupLedger {
 
     /// Returns whether a source that was retrying goes on far beyond all that it has sent. Its known
     /// series show that too, but its first request after a restart may have only new ones.
-    fn has_dropped_backlog(&self, source: Slot, oldest: i64) -> bool {
+    ///
+    /// A series that it had ended shows nothing: its shard had nothing to send until it came back.
+    fn has_dropped_backlog(&self, source: Slot, samples: &[Sample], oldest: i64) -> bool {
+        let was_ended = |sample: &Sample| {
+            let series = self.table.find(sample.series).map(|it| &self.table[it]);
+            series.and_then(|it| it.newest_of(source)).is_some_and(|it| it.is_marker())
+        };
         let Source { reached, ref backlog, scrapes_since, .. } = self.sources[source];
         let skipped = reached.saturating_add(BACKLOG_SKIPPED_MS_MIN);
         scrapes_since.is_some()
             && backlog.is_backlog(skipped)
             && (skipped..=self.present).contains(&oldest)
+            && !samples.iter().filter(|it| time_of(it) == oldest).all(was_ended)
     }
 
     /// Records a source's first request since tracking began, and the absence before it.

@@ -181,6 +181,8 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
         Plan::with_hindrances(17),
         // A sender that retries a 429 backs off for long after a 503.
         Plan::with_changing_series(1_585),
+        // In a catch-up, a shard whose series come and go leaps ahead of all that its source has sent.
+        Plan::with_changing_series(179_908_049_501_570),
         // A slow sender's request hangs at a mute storage.
         Plan::with_hindrances(9_037_531),
         // The source gets a target that a standby with a backlog has had before.
