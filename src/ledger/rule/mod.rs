@@ -24,7 +24,7 @@
 //! | lacks a series that a filled scrape started (an *orphan*) | is passed, and the series gets a stale marker | `next_in_scraped_round` |
 //! | lacks the target, and the standby's scrape has failed | is passed | `next_by_targets` |
 //! | lacks the target, and has one that the standby lacks | waits a window, and is passed if they agree by then | `next_by_targets` |
-//! | merely lacks the target, or that is moving between shards | is sent | `next_by_targets` |
+//! | merely lacks the target, or the target is between shards | is sent | `next_by_targets` |
 //!
 //! The rule uses the scrapes that a source has sent, not the stored `up`. What is stored is known
 //! only after the endpoints respond, so each stale marker would wait for a round trip, and a

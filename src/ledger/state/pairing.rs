@@ -8,7 +8,7 @@
 //! Agents that divide their targets differ both ways for good. They share too few to be a *pair*.
 //!
 //! In a reshard the replicas differ both ways too. But another shard has had that very target, or is
-//! getting it, so it has replaced none: it is *between shards*, and only standbys may scrape it.
+//! getting it, so it has replaced none: it is *between shards*, and perhaps only standbys scrape it.
 
 use crate::base::limits::RESHARD_MAX;
 use crate::ledger::state::intervals::Interval;
