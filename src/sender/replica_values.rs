@@ -14,7 +14,7 @@ use crate::sender::attribution::{Attribution, SenderContext};
 use crate::sender::doubt::Doubt;
 use crate::sender::group_values::EXPIRY;
 use crate::wire::remote_write::replica_labels::Tally;
-use known_value::{CONCURRENT_SPAN, KnownValue};
+use known_value::KnownValue;
 use of_group::ValuesOfGroup;
 
 /// Interval between sweeps for expired values.
@@ -60,8 +60,7 @@ impl ReplicaValues {
 
     /// Returns what has lately been in doubt about a group's senders.
     pub fn doubts(&self, group: &GroupName, now: Millis) -> Vec<Doubt> {
-        let all = self.groups.get(group).into_iter().flat_map(|it| &it.doubts);
-        all.filter(|(_, at)| now.since(*at) <= CONCURRENT_SPAN).map(|it| it.0.clone()).collect()
+        self.groups.get(group).into_iter().flat_map(|it| it.open_doubts(now)).cloned().collect()
     }
 
     fn sweep(&mut self, now: Millis) {

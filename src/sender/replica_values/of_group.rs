@@ -26,7 +26,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use super::known_value::{ClientId, Ground, KnownValue};
+use super::known_value::{CONCURRENT_SPAN, ClientId, Ground, KnownValue};
 use crate::base::time::Millis;
 use crate::election::source::{Certainty, SourceName};
 use crate::sender::attribution::{Attribution, ClientKind, Pooling, Sender, SenderContext};
@@ -126,6 +126,18 @@ impl ValuesOfGroup {
         let was_misnamed = context.connection.is_some_and(|value| self.is_series_label(value));
         disproved.retain(|it| self.is_series_label(it));
         Attribution { senders, was_misnamed, disproved, certainty }
+    }
+
+    /// Returns the doubts that are recent, and name no sender that has gone.
+    pub fn open_doubts(&self, now: Millis) -> impl Iterator<Item = &Doubt> {
+        let is_open = move |(doubt, at): &&(Doubt, Millis)| match doubt {
+            _ if now.since(*at) > CONCURRENT_SPAN => false,
+            Doubt::SharedAddress { client, values } => values.iter().all(|value| {
+                self.values.get(value).is_some_and(|it| it.is_sent_by(client_id(client), now))
+            }),
+            Doubt::Kept { .. } | Doubt::Unattributed { .. } => true,
+        };
+        self.doubts.iter().filter(is_open).map(|it| &it.0)
     }
 
     fn learn(&mut self, tally: &Tally, client: ClientId, now: Millis) {
@@ -486,6 +498,7 @@ impl ValuesOfGroup {
                 && *other != value
                 && it.server.is_none()
                 && it.has_up_from(client)
+                && it.is_sent_by(client, known.heard_at)
                 && !it.targets.is_like(&known.targets)
         };
         self.values.iter().filter(is_unlike).map(|it| it.0).min_by_key(|it| it.name())

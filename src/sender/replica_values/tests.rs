@@ -158,3 +158,19 @@ fn values_expire_and_their_memory_is_bounded() {
         assert!(values.borrow().bytes < BYTES_MAX + 2 * long.len());
     }
 }
+
+#[test]
+fn the_note_on_a_shared_address_ends_five_minutes_after_one_of_its_senders() {
+    let values = RefCell::default();
+    let mut shards = ["one+", "two+"].map(|request| (Client::new(&values, "host"), request));
+    let mut noted_minutes = Vec::new();
+    for minute in 0..20 {
+        let now = Millis(minute * 60_000);
+        for (shard, request) in &mut shards[..if minute <= 4 { 2 } else { 1 }] {
+            (shard.kind, shard.now) = (ClientKind::Prometheus, now);
+            shard.push(request);
+        }
+        noted_minutes.extend(note(&values, now).contains("the same address").then_some(minute));
+    }
+    assert_eq!(noted_minutes, Vec::from_iter(1..=9));
+}
