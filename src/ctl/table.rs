@@ -177,7 +177,8 @@ fn group(group: &Group, now: i64, out: &mut String) {
     };
     let _ = write!(out, "\n{}: {lead}", describe_group(&group.tenant, &group.group));
     match &group.marks[..] {
-        [] => _ = write!(out, ", {}", text(&group.stage)),
+        // Only the leader knows how the group is doing.
+        [] if group.lead == "us" => _ = write!(out, ", {}", text(&group.stage)),
         marks => marks.iter().for_each(|mark| _ = write!(out, ", {}", text(&mark.text))),
     }
     if group.pinned {
@@ -471,6 +472,17 @@ buffered: 1.0 MiB of 512.0 MiB
         let text = status_text(&serde_json::from_value(status).expect("a status"), false, "");
         let notes = Vec::from_iter(text.lines().filter_map(|it| it.strip_prefix("note: ")));
         assert_eq!(notes, ["x (for 1m30s)", "x (3 times in 1m30s)", "x"]);
+    }
+
+    #[test]
+    fn only_the_leader_calls_a_group_steady() {
+        let heading = |lead: &str| {
+            let status = json!({ "groups": [{ "group": "g", "lead": lead, "stage": "steady" }] });
+            let text = status_text(&serde_json::from_value(status).expect("a status"), false, "");
+            text.lines().find_map(|it| it.strip_prefix("group 'g': ")).map(str::to_owned)
+        };
+        assert_eq!(heading("us").as_deref(), Some("led here, steady"));
+        assert_eq!(heading("another").as_deref(), Some("led by another node"));
     }
 
     #[test]
