@@ -16,6 +16,7 @@ use crate::wire::remote_write::series::SeriesId;
 
 mod flow;
 mod limits;
+mod young_targets;
 
 const A: SourceId = SourceId(1);
 const B: SourceId = SourceId(2);

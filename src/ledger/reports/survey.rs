@@ -176,7 +176,7 @@ fn is_current(sources: &Sources, source: Slot, time: i64, interval_ms: i64) -> b
 fn count_filled(targets: &mut Targets) -> FilledScrapes {
     let mut filled = FilledScrapes { count: targets.filled_scrapes, ..FilledScrapes::default() };
     for target in targets.iter_mut() {
-        let Some((scrapes, last)) = target.filled_scrapes else { continue };
+        let Some((scrapes, [last, _])) = target.filled_scrapes else { continue };
         filled.targets += 1;
         let place = filled.most.partition_point(|it| it.scrapes >= scrapes);
         if place < FILLED_NAMED_MAX {

@@ -19,6 +19,7 @@
 //! | if the better source | then the sample | see |
 //! |---|---|---|
 //! | failed or skipped a neighbouring scrape, was away, or was denied (401, 403) | is sent with the rest of its scrape | `next_by_scrapes` |
+//! | failed its first scrape of the target, and the standby's `up` is stored instead | is sent with the rest of its scrape | `next_by_scrapes`, `next_by_targets` |
 //! | has good scrapes before and after, and never sent the series or marked it stale | is skipped (*passed*) | `next_in_scraped_round` |
 //! | has good scrapes before and after, but lost the sample in transit (*owes* it) | is sent | `next_in_scraped_round` |
 //! | lacks a series that a filled scrape started (an *orphan*) | is passed, and the series gets a stale marker | `next_in_scraped_round` |
@@ -392,6 +393,7 @@ impl Rule<'_> {
             });
         }
         if until - since >= self.waits.window_ms()
+            || self.targets.replaces_failed_first_scrape(scope, self.held.stamp(link), promoted)
             || only.is_between_shards((up, self.targets.ups(scope)), self.sources, promoted, time)
         {
             return sent;

@@ -35,6 +35,14 @@ impl Rule<'_> {
             _ if source.is_denied => Presence::Missed,
             _ if self.is_preferred_authoritative(link) => Presence::Scraped { resumed: None },
             _ if is_hindered || has_failed => Presence::Missed,
+            _ if self.targets.replaces_failed_first_scrape(
+                scope,
+                self.held.stamp(link),
+                better,
+            ) =>
+            {
+                Presence::Missed
+            }
             _ if !self.can_scrape_prove_absence(link, better) => Presence::Missed,
             Some(marker) if !self.targets.is_target_dropped_at(scope, marker) => {
                 self.targets.presence_at(scope, marker, self.series.estimator)

@@ -71,8 +71,8 @@ pub struct Target {
     pub scrapes: Vec<Scrapes>,
     /// The recent minutes in which a standby has filled in samples of this target.
     pub fills: Option<FillStreak>,
-    /// The number of good scrapes that a standby has filled in, and the time of the last.
-    pub filled_scrapes: Option<(u32, i64)>,
+    /// The number of good scrapes that a standby has filled in, and the times of the last two, newest first.
+    pub filled_scrapes: Option<(u32, [i64; 2])>,
     pub name: Option<Arc<str>>,
     /// The target may appear in a report, so it needs a name.
     pub may_be_reported: bool,
@@ -369,6 +369,16 @@ impl Targets {
         !self.has_up(scope) && self.stand_ins.contains(&sample)
     }
 
+    /// Returns whether a value is from a scrape whose `up` is stored in place of the better source's
+    /// failed first one. That is decided before the interval is known, so it can be any earlier scrape.
+    pub fn replaces_failed_first_scrape(&self, scope: Scope, value: Stamp, better: Slot) -> bool {
+        let (target, time) = (self.target(scope), value.time());
+        let mut logs = target.scrapes.iter().filter_map(|it| it.log(better));
+        target.filled_scrapes.is_some_and(|(_, times)| times.contains(&time))
+            && !value.is_marker()
+            && logs.any(|it| time < it.began && it.last_good_up_to(it.began).is_none())
+    }
+
     /// Returns whether a source has sent an `up` of a target.
     pub fn is_scraped_by(&self, scope: Scope, source: Slot) -> bool {
         self.has_up(scope) && self.target(scope).scrapes.iter().any(|it| it.log(source).is_some())
@@ -410,9 +420,9 @@ impl Targets {
     ) {
         let Some(target) = self.all.get_mut(scope.0 as usize) else { return };
         if kind == Kind::Value && target.scrapes.iter().any(|it| it.up == series) {
-            let before = target.filled_scrapes.map_or(0, |(count, _)| count);
+            let (count, [last, _]) = target.filled_scrapes.unwrap_or((0, [time; 2]));
             (target.filled_scrapes, target.may_be_reported) =
-                (Some((before.saturating_add(1), time)), true);
+                (Some((count.saturating_add(1), [time, last])), true);
             self.filled_scrapes += 1;
         }
     }
