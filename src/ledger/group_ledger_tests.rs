@@ -1150,6 +1150,26 @@ fn a_target_is_lacked_from_the_second_failed_scrape_until_the_next_good_one() {
 }
 
 #[test]
+fn a_third_failed_scrape_may_be_chance_until_the_replica_has_reached_the_target_a_third_time() {
+    let mut scene = Scene::empty();
+    let other =
+        |second, kind| Sample { series: SeriesId(2), target: TargetId(2), kind, ..up(second) };
+    let may_be_chance = |scene: &mut Scene| {
+        scene.ledger.survey()[&A].targets.worst.first().map(|it| it.may_be_chance)
+    };
+    for second in (0..96).step_by(16) {
+        let is_reached = second >= 64;
+        let of_b = [up(second)].into_iter().chain(is_reached.then(|| other(second, Kind::Value)));
+        scene.deliver(B, &Vec::from_iter(of_b));
+        let failed = (second >= 48).then(|| other(second + 12, Kind::Down));
+        scene.deliver(A, &Vec::from_iter([up(second + 12)].into_iter().chain(failed)));
+    }
+    assert_eq!(may_be_chance(&mut scene), Some(true), "the target may have just died");
+    scene.deliver(B, &[up(96), other(96, Kind::Value)]);
+    assert_eq!(may_be_chance(&mut scene), Some(false));
+}
+
+#[test]
 fn a_new_external_label_makes_a_target_lacked_only_if_it_stays_with_one_replica() {
     for (changes, expected) in [([6, 12], None), ([12, 6], None), ([6, 99], Some(17))] {
         let mut scene = Scene::empty();

@@ -255,7 +255,10 @@ fn find_target_problem(
         _ => (TargetProblem::Unsteady, often?.since),
     };
     let may_be_chance = match lack {
-        TargetProblem::Unreachable => failed < Some(second + interval_ms),
+        // The third miss counts only if the replica has had a third round.
+        TargetProblem::Unreachable => {
+            failed < Some(second + interval_ms) || other.last < second + interval_ms
+        }
         TargetProblem::Absent => false,
         TargetProblem::Unsteady => filled_minutes < FILLED_MINUTES_BEYOND_CHANCE,
     };
