@@ -197,7 +197,10 @@ impl GroupLedger {
             };
         }
         // 3. The rule chooses.
-        let mut next = self.rule(index, stored).next(first, now);
+        let mut next = match self.rule(index, stored).next(first, now) {
+            Next::Nothing => self.waits_for_certainty((first, stored), now),
+            next => next,
+        };
         // 4. A wait that holds the promoted source up ends early, and the rule is then asked again.
         if let Next::Waits { due, reason, .. } = &mut next
             && let Some(end) = overtaker.map(|_| now).or_else(|| self.early_end(index, first, now))

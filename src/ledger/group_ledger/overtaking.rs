@@ -5,6 +5,7 @@
 
 use super::{GroupLedger, Room};
 use crate::base::time::Millis;
+use crate::ledger::rule::reason::Reason;
 use crate::ledger::rule::{LedgerRole, Next};
 use crate::ledger::state::flow::Hindrance;
 use crate::ledger::state::held::{HeldRequest, HeldSample, State, Turn};
@@ -119,6 +120,22 @@ impl GroupLedger {
             Kind::Value | Kind::Down => self.targets.interval(scope),
         });
         safe.unpack().expect("a certain interval is known")
+    }
+
+    /// Holds a failed scrape of the promoted source that a standby's good one covers, if the target's
+    /// interval is as long as it seems. The next sample of either source tells, or their stale markers.
+    pub(super) fn waits_for_certainty(&self, (link, stored): (Link, Stored), now: Millis) -> Next {
+        let HeldSample { series, scope, kind, .. } = self.held[link];
+        let due = self.waits().deadline(&self.held[link.request], None);
+        let waits = kind == Kind::Down
+            && now < due
+            && !self.rule(series, stored).is_hurried
+            && self.targets.may_interval_be_too_long(scope, self.table[series].estimator)
+            && self.is_due(link, stored);
+        match waits {
+            true => Next::Waits { link, awaited: None, due, reason: Reason::AwaitsInterval },
+            false => Next::Nothing,
+        }
     }
 
     /// Returns the promoted source's sample that goes in spite of the rule's decision: the rule would

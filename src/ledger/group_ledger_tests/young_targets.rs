@@ -36,8 +36,14 @@ fn pushes(target: u64, (first, results): Scrapes<'_>) -> Vec<(i64, Vec<Sample>)>
     all
 }
 
-/// Returns the seconds of the standby's good scrapes whose `up` is stored, and those whose series is.
-fn filled(of_a: Scrapes<'_>, of_b: Scrapes<'_>, has_churn: bool) -> [Vec<i64>; 2] {
+/// Returns the seconds of a source's scrapes whose `up` is stored, and those whose series is. Of the
+/// standby, only good scrapes count.
+fn stored_of(
+    source: SourceId,
+    of_a: Scrapes<'_>,
+    of_b: Scrapes<'_>,
+    has_churn: bool,
+) -> [Vec<i64>; 2] {
     let mut all = Vec::new();
     let mut add = |source, target, scrapes| {
         all.extend(pushes(target, scrapes).into_iter().map(|(at, samples)| (at, source, samples)))
@@ -69,13 +75,14 @@ fn filled(of_a: Scrapes<'_>, of_b: Scrapes<'_>, has_churn: bool) -> [Vec<i64>; 2
             scene.ledger.on_orphans(&orphans, scene.now);
         }
     }
-    let good = (0..).zip(of_b.1.chars()).filter(|it| it.1 == '1');
-    let seconds = good.map(|(round, _)| of_b.0 + INTERVAL * round);
-    [UP, SERIES].map(|series| {
-        let key =
-            |second: i64| scene.ledger.find_sample(B, series, Some(UnixMillis(1000 * second)));
-        seconds.clone().filter(|it| key(*it).is_some_and(|key| stored.contains(&key))).collect()
-    })
+    let is_stored = |series, second: i64| {
+        let key = scene.ledger.find_sample(source, series, Some(UnixMillis(1000 * second)));
+        key.is_some_and(|it| stored.contains(&it))
+    };
+    let (first, results) = if source == A { of_a } else { of_b };
+    let scrapes = (first..).step_by(INTERVAL as usize).zip(results.chars());
+    let seconds = scrapes.filter(|it| source == A || it.1 == '1').map(|it| it.0);
+    [UP, SERIES].map(|series| seconds.clone().filter(|it| is_stored(series, *it)).collect())
 }
 
 #[test]
@@ -86,7 +93,7 @@ fn a_standbys_up_in_place_of_a_targets_failed_first_scrape_brings_its_series() {
             for offset in [-17, -3, 3, 12, 17, 27] {
                 for has_churn in [false, true] {
                     let scrapes = ((BEGIN + offset, of_a), (BEGIN, of_b));
-                    let [ups, series] = filled(scrapes.0, scrapes.1, has_churn);
+                    let [ups, series] = stored_of(B, scrapes.0, scrapes.1, has_churn);
                     total += ups.len();
                     if ups.iter().any(|it| !series.contains(it)) {
                         torn.push(format!("{scrapes:?} {has_churn}: {ups:?} {series:?}"));
@@ -97,4 +104,28 @@ fn a_standbys_up_in_place_of_a_targets_failed_first_scrape_brings_its_series() {
     }
     assert!(torn.is_empty(), "{torn:#?}");
     assert!(total > 200, "only {total} scrapes are filled in");
+}
+
+#[test]
+fn a_short_lived_targets_failed_second_scrape_does_not_double_the_round_that_a_standby_has_filled()
+{
+    for of_a in ["10", "00"] {
+        for offset in [16, 20, 25] {
+            let ups = [A, B].map(|it| stored_of(it, (BEGIN, of_a), (BEGIN + offset, "1"), false));
+            assert_eq!(ups.map(|[ups, _]| ups), [[BEGIN], [BEGIN + offset]], "{of_a} {offset}");
+        }
+    }
+}
+
+#[test]
+fn a_failed_scrape_is_stored_after_a_window_if_the_interval_stays_in_doubt() {
+    let mut scene = Scene::empty();
+    scene.deliver(A, &[up(0)]);
+    scene.deliver(B, &[up(20)]);
+    scene.deliver(A, &[Sample { kind: Kind::Down, ..up(30) }]);
+    let stored = [89, 90].map(|second| {
+        scene.drain_at(second);
+        [A, B].map(|it| scene.counts(it).stored)
+    });
+    assert_eq!(stored, [[1, 1], [2, 1]]);
 }

@@ -14,6 +14,7 @@
 //! | a standby, if it is a failed scrape's marker in a series with its own timestamps | until that standby has gone on scraping, and for `--hold-window` at most |
 //! | the promoted source | for `--hold-window`. Then it is *overdue*: the fills that are held before it get 2 s, and it overtakes the rest |
 //! | the promoted source, from a failed scrape while its replicas are away | until it has gone on scraping, or one is back, and for `--hold-window` at most |
+//! | the promoted source, if it is a young target's `up` = 0 just after a standby's good scrape | until the interval is certain, and for `--hold-window` at most |
 //! | the promoted source, behind what may be no hole | for 15 s: the interval of a young series is a guess |
 //! | the promoted source, behind an [absence](crate::ledger::state::absence) of its own | while standbys' samples from that absence keep being stored, and for `--gap-wait` at most. So does a series that is new to the storage |
 //!
