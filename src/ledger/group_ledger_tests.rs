@@ -1170,6 +1170,17 @@ fn a_third_failed_scrape_may_be_chance_until_the_replica_has_reached_the_target_
 }
 
 #[test]
+fn a_target_that_is_discovered_late_is_unreachable_from_its_own_first_scrape() {
+    let mut scene = Scene::empty();
+    let scrapes = [None, None, Some(Kind::Down), Some(Kind::Down)];
+    let found = Vec::from_iter((0..).zip(scrapes).map(|(round, of_a)| {
+        let worst = scene.play_targets(round, of_a).worst;
+        worst.iter().find(|it| it.lack == TargetProblem::Unreachable).map(|it| it.since)
+    }));
+    assert_eq!(found, [None, None, None, Some(32_000)]);
+}
+
+#[test]
 fn a_new_external_label_makes_a_target_lacked_only_if_it_stays_with_one_replica() {
     for (changes, expected) in [([6, 12], None), ([12, 6], None), ([6, 99], Some(17))] {
         let mut scene = Scene::empty();
@@ -1181,6 +1192,19 @@ fn a_new_external_label_makes_a_target_lacked_only_if_it_stays_with_one_replica(
             scene.ledger.survey().values().any(|it| it.targets.lacking != [0; 3])
         });
         assert_eq!(first, expected, "{changes:?}");
+    }
+}
+
+#[test]
+fn a_new_external_label_on_a_replica_that_pushes_later_makes_no_target_lacked() {
+    let mut scene = Scene::empty();
+    for round in 0..11 {
+        for (source, change, offset) in [(B, 99, 4), (A, 6, 0)] {
+            let series = SeriesId(if round < change { 1 } else { 2 });
+            scene.deliver(source, &[Sample { series, ..up(16 * round + offset) }]);
+            let is_lacked = scene.ledger.survey().values().any(|it| it.targets.lacking != [0; 3]);
+            assert!(!is_lacked, "round {round}");
+        }
     }
 }
 

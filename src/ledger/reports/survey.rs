@@ -227,7 +227,9 @@ fn find_target_problem(
     // The first round that the replica has and this source lacks.
     let since = other.first.max(own.back_since?).max(last.unwrap_or(i64::MIN));
     let failed = log.map(|it| it.newest()).filter(|it| it.1 == Kind::Down).map(|it| it.0);
-    let second = since + interval_ms / 2;
+    // A source that has discovered the target later has not failed before that.
+    let failing_since = log.map_or(since, |it| it.began.max(since));
+    let second = failing_since + interval_ms / 2;
     // A target that crashes fails for the replica too, a moment earlier or later. Only the fills since then count.
     let steady_minutes = ((other.last - other.first) / 60_000).clamp(0, 16);
     let filled_minutes =
@@ -240,12 +242,16 @@ fn find_target_problem(
     let is_alive = other.last >= since + interval_ms;
     // New labels reach one replica first, and each then has an `up` that the other lacks.
     let is_being_relabelled = || {
-        let is_good = |up, source| good_stretch(up, sources, source).is_some();
+        let is_good = |up| good_stretch(up, sources, source).is_some();
+        let is_given_up = |up: &Scrapes| {
+            let good = good_stretch(up, sources, healthy_source);
+            good.is_none_or(|it| it.last < other.first)
+        };
         other.last - since < RESHARD_MAX.0 as i64
-            && target.scrapes.iter().any(|it| is_good(it, source) && !is_good(it, healthy_source))
+            && target.scrapes.iter().any(|it| is_good(it) && is_given_up(it))
     };
     let (lack, since) = match failed {
-        Some(failed) if failed >= second && is_alive => (TargetProblem::Unreachable, since),
+        Some(failed) if failed >= second && is_alive => (TargetProblem::Unreachable, failing_since),
         _ if is_alive && is_being_relabelled() => return None,
         _ if is_alive
             && own.has_passed(required_watermark(since + 2 * interval_ms, interval_ms)) =>
@@ -257,7 +263,7 @@ fn find_target_problem(
     let may_be_chance = match lack {
         // The third miss counts only if the replica has had a third round.
         TargetProblem::Unreachable => {
-            failed < Some(second + interval_ms) || other.last < second + interval_ms
+            failed < Some(second + interval_ms) || other.last < since + interval_ms * 3 / 2
         }
         TargetProblem::Absent => false,
         TargetProblem::Unsteady => filled_minutes < FILLED_MINUTES_BEYOND_CHANCE,
