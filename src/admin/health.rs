@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::admin::document::{Component, Incident};
-use crate::admin::report::Report;
+use crate::admin::report::{Report, ReportedStorage};
 use crate::admin::state::{AdminState, source_name};
 use crate::base::time::Millis;
 use crate::election::group_view::NodeRole;
@@ -85,36 +85,54 @@ pub fn replicas<'r>(
     replicas_down(open).into_iter().take(REPLICAS_LISTED_MAX).chain(up).collect()
 }
 
+fn is_fault_of(storage: &str, incident: &Incident) -> bool {
+    matches!(Kind::named(&incident.kind), Some(Kind::Endpoint | Kind::NoAddress))
+        && incident.name == storage
+        && incident.is_fault()
+}
+
+/// Returns what this node has seen of each storage.
+pub fn reported_storages(state: &AdminState) -> Vec<ReportedStorage> {
+    let ended = state.ended_incidents();
+    let one = |endpoint: &Endpoint| ReportedStorage {
+        name: endpoint.name.clone(),
+        is_tried: AnswerClass::ALL.iter().any(|it| state.endpoint_answers(endpoint, *it) > 0),
+        recovered: ended.iter().find(|it| is_fault_of(&endpoint.name, it)).and_then(|it| it.end),
+    };
+    state.upstreams.load().endpoints.iter().filter(|it| !it.is_trial).map(|it| one(it)).collect()
+}
+
+/// Lists this node's storages, by what any node has seen of them.
 pub fn storages(
-    state: &AdminState,
-    open: &[Incident],
-    ended: &[Incident],
+    own: &Report,
     others: &[(SocketAddr, Report)],
+    open: &[Incident],
 ) -> Vec<Component> {
-    let one = |endpoint: &Endpoint| {
-        let is_its = |it: &&Incident| {
-            let kind = Kind::named(&it.kind);
-            matches!(kind, Some(Kind::Endpoint | Kind::NoAddress))
-                && it.name == endpoint.name
-                && it.is_fault()
-        };
-        if let Some(incident) = open.iter().find(is_its) {
+    let reports = || [own].into_iter().chain(others.iter().map(|it| &it.1));
+    let one = |ReportedStorage { name, .. }: &ReportedStorage| {
+        if let Some(incident) = open.iter().find(|it| is_fault_of(name, it)) {
             let word = incident.label.rsplit_once("' is ").map_or("failing", |it| it.1);
             return Component::unwell(word, incident);
         }
-        let since = ended.iter().find(is_its).and_then(|it| it.end).unwrap_or(state.began_at.0);
-        let is_used = AnswerClass::ALL.iter().any(|it| state.endpoint_answers(endpoint, *it) > 0)
-            || others.iter().any(|it| it.1.replicas_up > 0);
-        match is_used {
-            true => Component::up(&endpoint.name, Some(since), ""),
-            false => Component {
-                state: "unknown".into(),
-                severity: Severity::Note.name().into(),
-                ..Component::up(&endpoint.name, None, "nothing has been sent to it yet")
-            },
+        let seen = || reports().flat_map(|it| &it.storages).filter(|it| it.name == *name);
+        let has_senders = |it: &Report| it.replicas_up > 0;
+        // The leader may be of an earlier release, or have another name for the storage.
+        let is_untold = |it: &Report| it.storages.iter().all(|it| it.name != *name);
+        if seen().any(|it| it.is_tried) || reports().any(|it| has_senders(it) && is_untold(it)) {
+            return Component::up(
+                name,
+                seen().filter_map(|it| it.recovered).max().or(own.began),
+                "",
+            );
         }
+        let text = match reports().any(has_senders) {
+            true => "it has not answered a request yet",
+            false => "nothing has been sent to it yet",
+        };
+        let (state, severity) = ("unknown".into(), Severity::Note.name().into());
+        Component { state, severity, ..Component::up(name, None, text) }
     };
-    state.upstreams.load().endpoints.iter().filter(|it| !it.is_trial).map(|it| one(it)).collect()
+    own.storages.iter().map(one).collect()
 }
 
 pub fn nodes(
@@ -133,4 +151,34 @@ pub fn nodes(
         all.push(Component::up(&address.to_string(), report.and_then(|it| it.began), text));
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a storage's row on a node that has started at 100 and has sent nothing itself.
+    fn row(of_leader: Option<(bool, Option<i64>)>) -> (String, Option<i64>, String) {
+        let seen =
+            |(is_tried, recovered)| ReportedStorage { name: "s".into(), is_tried, recovered };
+        let own =
+            Report { storages: vec![seen((false, None))], began: Some(100), ..Report::default() };
+        let listed = Vec::from_iter(of_leader.map(seen));
+        let leader = Report { storages: listed, replicas_up: 2, ..Report::default() };
+        let row = storages(&own, &[(([10, 0, 0, 2], 1).into(), leader)], &[]).remove(0);
+        (row.state, row.since, row.text)
+    }
+
+    #[test]
+    fn a_storage_is_up_since_the_last_outage_that_any_node_has_seen() {
+        assert_eq!(row(Some((true, Some(500)))), ("up".into(), Some(500), String::new()));
+        assert_eq!(row(Some((true, None))), ("up".into(), Some(100), String::new()));
+        assert_eq!(row(None), ("up".into(), Some(100), String::new()), "an earlier release leads");
+    }
+
+    #[test]
+    fn a_storage_that_has_answered_no_node_is_not_called_up() {
+        let expected = ("unknown".into(), None, "it has not answered a request yet".into());
+        assert_eq!(row(Some((false, None))), expected);
+    }
 }

@@ -77,6 +77,7 @@ impl Overview {
             replicas,
             replicas_up,
             replicas_down: of_kind(Kind::LostStandby).count() as u64,
+            storages: health::reported_storages(state),
             began: Some(state.began_at.0),
         }
     }

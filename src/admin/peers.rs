@@ -21,7 +21,7 @@ pub const REPORT_EVERY: Millis = Millis(2_000);
 /// A node that has sent no report for this long runs an earlier release, or is hung.
 const REPORT_TIMEOUT: Millis = Millis(5 * REPORT_EVERY.0);
 /// The keys of a report's lists. At most `ITEMS_MAX` items of each are sent.
-const REPORT_LIST_KEYS: [&str; 5] = ["faults", "targets", "notes", "news", "replicas"];
+const REPORT_LIST_KEYS: [&str; 6] = ["faults", "targets", "notes", "news", "replicas", "storages"];
 /// Limit on the items of each list in a report, such as its faults.
 pub const ITEMS_MAX: usize = 32;
 /// Limit on remembered departed nodes; more than any cluster has.

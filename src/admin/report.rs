@@ -32,8 +32,21 @@ pub struct Report {
     pub replicas: Vec<Component>,
     pub replicas_up: u64,
     pub replicas_down: u64,
+    /// An earlier release lists none.
+    pub storages: Vec<ReportedStorage>,
     /// The start of the process.
     pub began: Option<i64>,
+}
+
+/// What a node has seen of a storage. Only a leader sends to it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReportedStorage {
+    pub name: String,
+    /// A request has had an answer, or has failed.
+    pub is_tried: bool,
+    /// The end of its last fault.
+    pub recovered: Option<i64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -48,7 +48,7 @@ pub fn document(state: &AdminState) -> String {
         replicas: health::replicas(summary.reports(), &open),
         replicas_up: summary.sum(|it| it.replicas_up),
         replicas_down: summary.sum(|it| it.replicas_down),
-        storages: health::storages(state, &open, &ended, &others),
+        storages: health::storages(summary.own, &others, &open),
         nodes: health::nodes(state, &open, &others),
     };
     let cores = state.cores.iter().map(|core| {
