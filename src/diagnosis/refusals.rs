@@ -88,9 +88,8 @@ fn problem(refusal: Refusal, health: Option<EndpointHealth>) -> Option<&'static 
         _ if is_of_ledger(refusal) && health.is_some_and(EndpointHealth::is_outage) => {
             Some(STORAGE)
         }
-        Refusal::Behind | Refusal::Ahead if health == Some(EndpointHealth::RefusesSome) => {
-            Some(STORAGE)
-        }
+        // Also if the storage has just recovered, and its incident is still open.
+        Refusal::Behind | Refusal::Ahead => Some(STORAGE),
         Refusal::QueueFull | Refusal::RateLimited(_) | Refusal::EndpointPauses(_) => Some(STORAGE),
         Refusal::HoldFull => Some(MEMORY),
         Refusal::HoldDirFailed => Some(HOLD_DIR),

@@ -213,6 +213,10 @@ const SITUATIONS: &[Situation] = &[
         it.lack(TargetProblem::Absent, false);
         it.seat().replica_notes = Arc::new(vec![ReplicaNote::twice("a")]);
     }, "storage 's' is failing", &["has not finished after 20s", "!raise", "!Raise", "!twice", "!again and again", "!lacks"]),
+    ("a standby is still refused just after an outage", |it| {
+        it.storages[0].last_error = Some(it.error("answers 503"));
+        it.refuse(1, Refusal::Ahead);
+    }, "storage 's' is failing", &[]),
     ("an outage, and a replica that dies in it", |it| { it.outage(); it.lose_standby(NOW - 40) },
         "storage 's' is failing (and 1 more problem)", &["there is no standby"]),
     ("two storages are down", |it| {

@@ -12,7 +12,8 @@ pub struct Open<'o> {
     pub kind: Option<Kind>,
     pub severity: Severity,
     pub title: &'o str,
-    /// Incidents with the same problem count once.
+    /// Incidents with the same problem count once. One whose cause has been found on another node
+    /// has only the first word of that problem, such as `storage`.
     pub problem: Option<&'o str>,
 }
 
@@ -41,7 +42,13 @@ pub fn verdict(open: &[Open<'_>], past: Past) -> (Severity, String) {
     };
     let (faults, mut seen) =
         (open.iter().filter(|it| it.severity > Severity::Note), BTreeSet::new());
-    let text = match faults.filter(|it| it.problem.is_none_or(|it| seen.insert(it))).count() {
+    let has_cause = |effect: &str| {
+        let mut all = faults.clone().filter_map(|it| it.problem?.strip_prefix(effect));
+        all.any(|rest| rest.starts_with(' '))
+    };
+    let is_new =
+        |it: &&Open<'_>| it.problem.is_none_or(|it| !has_cause(it) && seen.insert(it.to_owned()));
+    let text = match faults.clone().filter(is_new).count() {
         0 | 1 => worst.title.into(),
         2 => format!("{} (and 1 more problem)", worst.title),
         all => format!("{} (and {} more problems)", worst.title, all - 1),
@@ -65,6 +72,15 @@ mod tests {
         assert_eq!(verdict(&wrong, Past::Clean), expected);
         let both = [wrong[2], open(Kind::NothingPromoted, Severity::Missing)];
         assert_eq!(verdict(&both, Past::Clean).1, "nothing_promoted (and 1 more problem)");
+    }
+
+    #[test]
+    fn an_effect_counts_with_a_cause_that_another_node_has_found() {
+        let of = |kind, problem| Open { problem: Some(problem), ..open(kind, Severity::Wrong) };
+        let both = [of(Kind::SlowHandover, "storage"), of(Kind::Endpoint, "storage s: outage")];
+        assert_eq!(verdict(&both, Past::Clean).1, "endpoint");
+        let apart = [both[0], open(Kind::LostStandby, Severity::Wrong)];
+        assert!(verdict(&apart, Past::Clean).1.ends_with("(and 1 more problem)"));
     }
 
     #[test]
