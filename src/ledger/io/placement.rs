@@ -94,7 +94,7 @@ impl Placement {
         let is_apart = |id| self.behind_ruler.get(&id).is_some_and(Option::is_some);
         let is_certain = |it: &SourceState| it.certainty() > Some(Certainty::Guessed);
         let mut moved = ranking.sources.iter().filter(|(_, it)| is_apart(it.id) && is_certain(it));
-        moved.try_for_each(|(own, source)| move_source(source, [own, &seat], context))
+        moved.try_for_each(|(own, source)| move_source(source, [own, &seat], Move::Parts, context))
     }
 
     /// Returns when [`Placement::part_from_ruler`] may next move a source.
@@ -203,19 +203,25 @@ impl Placement {
             are_twins: self.twins.contains([id, other]),
         };
         let seated: &Seated = ranking.seated.iter().find(|it| it.id == id)?;
-        let seat = match seating::choose(seated, &ranking.seated, likeness)? {
+        let (seat, why) = match seating::choose(seated, &ranking.seated, likeness)? {
             Choice::Stay => return Some(()),
             Choice::Join(seat) => {
-                context.groups.seats_of(group).into_iter().find(|it| it.id == seat)?
+                let seat = context.groups.seats_of(group).into_iter().find(|it| it.id == seat)?;
+                (seat, if source.is_placed() { Move::Merges } else { Move::Parts })
             }
-            Choice::OpenSeat => context.groups.open_seat(group, NodeRole::Leader).ok()?,
+            Choice::OpenSeat => {
+                (context.groups.open_seat(group, NodeRole::Leader).ok()?, Move::Parts)
+            }
         };
         // In two seats, the rule results of replicas would look like those of shards.
         let is_twin =
             |it: &SourceState| self.twins.contains([id, it.id]) && !own.view().is_promoted(it.id);
         let twins = ranking.sources.iter().filter(|(its, it)| its.id == own.id && is_twin(it));
         let twins = Vec::from_iter(twins.map(|it| &it.1));
-        [source].into_iter().chain(twins).try_for_each(|it| move_source(it, [own, &seat], context))
+        [source]
+            .into_iter()
+            .chain(twins)
+            .try_for_each(|it| move_source(it, [own, &seat], why, context))
     }
 
     /// Publishes the warnings about each seat's sources, and forgets sources that are gone.
@@ -305,20 +311,33 @@ fn ruler_before(id: SourceId, ranking: &Ranking, ledger: &GroupLedger) -> Option
     (is_ruler && ledger.scrapes(id)).then_some(promoted.id)
 }
 
+/// Why a source changes its seat.
+#[derive(Clone, Copy, Debug)]
+enum Move {
+    /// It is no replica of its seat's promoted source.
+    Parts,
+    /// It had its seat, and now shares series with another one, as in a reshard.
+    Merges,
+}
+
 /// Returns `None` if the new seat has just been forgotten.
 fn move_source(
     source: &Arc<SourceState>,
     [own, seat]: [&Arc<GroupState>; 2],
+    why: Move,
     LedgerContext { groups, log, .. }: &LedgerContext,
 ) -> Option<()> {
     groups.move_source(source, own, seat).then_some(())?;
     let [from, to] = [own, seat].map(|it| String::from_utf8_lossy(&it.name.group));
-    log.info(&format!(
-        "source '{}' sends other series than the promoted replica of group '{}', so it is stored too, as group '{}'",
-        source.name_without_port.escape_debug(),
-        from.escape_debug(),
-        to.escape_debug()
-    ));
+    let [name, from, to] = [&*source.name_without_port, &from, &to].map(str::escape_debug);
+    log.info(&match why {
+        Move::Parts => format!(
+            "source '{name}' sends other series than the promoted replica of group '{from}', so it is stored too, as group '{to}'"
+        ),
+        Move::Merges => format!(
+            "source '{name}' now shares its series with the replicas of group '{to}', so it moves there from group '{from}'"
+        ),
+    });
     publish(groups, log, own, Event::Left(source.id), Millis(0));
     publish(groups, log, seat, Event::Heard(source.heard()), Millis(0));
     Some(())

@@ -10,6 +10,7 @@ use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::v1::{self, Sample, WriteRequestBuilder};
 use highlander::wire::remote_write::{encoding, snappy};
 
+use crate::process::Program;
 use crate::proxy::admin::{admin, get};
 use crate::proxy::cluster;
 use crate::proxy::handover::{await_hand_overs, now_ms};
@@ -325,27 +326,35 @@ fn a_replica_that_comes_while_the_first_seat_is_vacant_is_not_stored_beside_its_
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn two_seats_whose_sources_come_to_send_the_same_series_become_one() {
-    let endpoint = Endpoint::storage();
-    let proxy = start(&endpoint);
-    let pod = |(name, targets)| Pod { name, targets, client: proxy.connect() };
+    let (endpoint, admin) = (Endpoint::storage(), unused_address());
+    let flags = format!(
+        "--replica-labels prometheus_replica --health-tick 200ms --health-expiry 1s --cores 2 --admin {admin}"
+    );
+    let remote = format!("http://{}", endpoint.address);
+    let (program, address) = Program::start(&remote, &Vec::from_iter(flags.split(' ')));
+    let pod = |(name, targets)| Pod { name, targets, client: Client::connect(address) };
     let mut pods: Vec<Pod> = [("a", 0..5), ("b", 5..9)].into_iter().map(pod).collect();
     let start = now_ms();
     // Series are compared by the proxy's clock, so no number of rounds is sure to be enough.
     let mut rounds = 0..400;
     let mut push_until = |pods: &mut [Pod], is_done: fn(&serde_json::Value) -> bool| loop {
-        let groups = status(&proxy)["groups"].clone();
+        let status = get(&mut Client::connect(admin), "/api/v1/status").body;
+        let status: serde_json::Value = serde_json::from_slice(&status).expect("JSON");
+        let groups = &status["groups"];
         let round = rounds.next().unwrap_or_else(|| panic!("{groups}"));
         push_round(pods, start, round);
-        if is_done(&groups) {
+        if is_done(groups) {
             return round + 1;
         }
     };
     push_until(&mut pods, |groups| groups[1]["promoted"] == "b");
+    program.line_with("source 'b' sends other series");
     pods[1].targets = 0..5;
     pods.push(pod(("c", 0..5)));
     let merged = push_until(&mut pods, |groups| {
         groups[0]["promoted"] == "a" && groups[0]["sources"].as_array().map(Vec::len) == Some(3)
     });
+    program.line_with("source 'b' now shares its series");
     (merged..merged + 10).for_each(|round| push_round(&mut pods, start, round));
     let expected = Vec::from_iter(merged as i64..merged as i64 + 10);
     for (target, mut rounds) in stored(&endpoint, start).into_iter().take(5) {
