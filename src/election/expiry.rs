@@ -75,6 +75,8 @@ impl Presence {
 pub struct PauseHistory {
     first_heard: Millis,
     last_heard: Millis,
+    /// The time of its retries, in which it has shown no pause of its own.
+    refused_for: Millis,
     /// Pauses of the current and the previous observation window.
     pauses: DurationHistogram,
     /// Pauses of the current observation window only.
@@ -214,6 +216,7 @@ impl PauseHistory {
 
     /// Advances `last_heard` without recording the pause before it.
     pub fn skip(&mut self, last_heard: Millis) {
+        self.refused_for = self.refused_for.after(last_heard.since(self.last_heard));
         self.last_heard = self.last_heard.max(last_heard);
     }
 
@@ -255,7 +258,7 @@ impl PauseHistory {
 
     fn timeout_while_connected(&self, expiry: &Expiry) -> Millis {
         let pause_based_timeout = self.pause_based_timeout(expiry);
-        match self.observed_duration() < expiry.expiry_max {
+        match self.observed_duration() < expiry.expiry_max.after(self.refused_for) {
             true => expiry.expiry_max.max(pause_based_timeout),
             false => pause_based_timeout,
         }
@@ -336,6 +339,18 @@ mod tests {
         // Silence does not make it known.
         pauses.observe(Millis(200_000), Millis(60_000));
         assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(90_000)));
+    }
+
+    #[test]
+    fn retries_do_not_make_a_sources_rhythm_known() {
+        let mut pauses = PauseHistory::new(Millis(0));
+        for now in (0..=180_000).step_by(5000).map(Millis) {
+            pauses.on_presence(now, Presence { last_heard: now, refused: true, ..OPEN });
+        }
+        hear(&mut pauses, 181_000, 3000, 1000);
+        assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(90_000)));
+        hear(&mut pauses, 184_000, 90_000, 15_000);
+        assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(30_000)));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use highlander::election::group_state::{GroupRegistry, GroupState};
 use highlander::election::group_view::{NodeRole, RouteDecision};
 use highlander::election::io::publish::publish;
 use highlander::election::source::Payload;
-use highlander::election::source_state::SourceState;
+use highlander::election::source_state::{SenderReaction, SourceState};
 use highlander::election::thread_settings::ThreadSettings;
 use highlander::incidents::finding::Finding;
 use highlander::incidents::kind::{Kind, Severity};
@@ -336,7 +336,7 @@ impl Node {
         let (payload, kind, intent) = (Payload::RemoteWrite, BodyKind::Write(V1), Intent::Metrics);
         let heard =
             HeardRequest { payload, kind, intent, persistence: head.persistence, core: 0, now };
-        attachment.on_request(connection, heard, &self.groups, &log());
+        let is_heard = attachment.on_request(connection, heard, &self.groups, &log());
         if attachment.judge(payload, || now) == RouteDecision::Elect {
             publish(
                 &self.groups,
@@ -348,7 +348,13 @@ impl Node {
         }
         match attachment.judge(payload, || now) {
             RouteDecision::Forward | RouteDecision::Hold => {
-                self.merge(attachment, &claim, block).map(|()| None)
+                let merged = self.merge(attachment, &claim, block);
+                let reaction =
+                    merged.as_ref().map_or(SenderReaction::Retry, |()| SenderReaction::Done);
+                if is_heard {
+                    attachment.source.on_answered(0, now, reaction);
+                }
+                merged.map(|()| None)
             }
             RouteDecision::Relay(_) if claim.hop == Hop::FromSource => {
                 let (named, block) = match connection.leaves_labels_to_leader() {
