@@ -319,6 +319,7 @@ impl<'p> Prover<'p> {
 
     /// Returns whether the storage has several scrapes of a series' target that lack it, although
     /// their replica has it. A single one may be torn, and so may all that lack other series too.
+    /// Those count only if the target has no other scrapes that could speak.
     fn is_skipped(&self, hole: &Hole<'_>) -> bool {
         let Some(target) = self.target(hole) else { return false };
         let has_it = |scrape: &&Scrape| {
@@ -330,7 +331,13 @@ impl<'p> Prover<'p> {
         };
         let stored = target.rounds.iter().filter(|it| it.is_stored && hole.span.contains(&it.time));
         let is_intact = |it: &&Scrape| self.losses_around(hole, it.time).is_none();
-        stored.filter(has_it).filter(is_intact).nth(1).is_some()
+        let has_only_these = || {
+            hole.series.stored.is_empty()
+                && !target.rounds.iter().any(|it| it.is_stored && is_intact(&it))
+        };
+        let lacking = stored.filter(has_it);
+        lacking.clone().filter(is_intact).nth(1).is_some()
+            || lacking.clone().nth(1).is_some() && has_only_these()
     }
 
     fn losses_around(&self, hole: &Hole<'_>, time: i64) -> Option<Range<i64>> {

@@ -320,6 +320,9 @@ fn seeds_that_have_failed_hold() {
     assert_pinned(&[179_902_439_400_536], |it| repair(*it));
     // A target begins in a hole of its own, and only the scrapes after it show a former rule.
     assert_pinned(&[179_905_336_701_502], |it| repair(*it));
+    // A target's only scrapes lack a series, in a time in which other targets have lost samples.
+    assert_pinned(&[179_921_400_001_660], |it| repair(*it));
+    assert_pinned(&[179_921_400_001_660], |it| repair_with_own_cluster_labels(*it));
     // The external `cluster` has changed, and only targets with their own are stored as computed.
     let seeds = [237, 666, 738, 1698].map(|it| 179_908_049_500_000 + it);
     assert_pinned(&seeds, |it| repair_with_own_cluster_labels(*it));
