@@ -138,6 +138,8 @@ impl Placement {
             has.is_some_and(|it| it < coverage_min)
                 && is_had.is_some_and(|it| it >= coverage_min)
                 && !self.is_behind(other, id)
+                // After a new external label, the other one seems to send its old series for two more rounds.
+                && self.overlap_counts.get(&other).is_some_and(|it| it.has_any_with(id))
         };
         let mut others =
             replicas.map(|(_, it)| it.id).filter(|it| *it != id && ranking.is_live(*it));
@@ -207,7 +209,8 @@ impl Placement {
             Choice::Stay => return Some(()),
             Choice::Join(seat) => {
                 let seat = context.groups.seats_of(group).into_iter().find(|it| it.id == seat)?;
-                (seat, if source.is_placed() { Move::Merges } else { Move::Parts })
+                let has_promoted = own.view().promoted.is_some_and(|it| it.source != id);
+                (seat, if has_promoted && !source.is_placed() { Move::Parts } else { Move::Merges })
             }
             Choice::OpenSeat => {
                 (context.groups.open_seat(group, NodeRole::Leader).ok()?, Move::Parts)
@@ -316,7 +319,7 @@ fn ruler_before(id: SourceId, ranking: &Ranking, ledger: &GroupLedger) -> Option
 enum Move {
     /// It is no replica of its seat's promoted source.
     Parts,
-    /// It had its seat, and now shares series with another one, as in a reshard.
+    /// It had its seat or was the first in it, and now shares series with another one, as in a reshard.
     Merges,
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use highlander::election::group_view::Cause;
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::labels::each_series;
 use highlander::wire::remote_write::protocol::Protocol;
@@ -361,6 +362,20 @@ fn two_seats_whose_sources_come_to_send_the_same_series_become_one() {
         rounds.retain(|round| *round >= merged as i64);
         assert_eq!(rounds, expected, "{target}");
     }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
+fn a_standby_whose_series_are_all_renamed_does_not_take_over_as_if_it_had_more() {
+    let endpoint = Endpoint::storage();
+    let proxy = start(&endpoint);
+    let pod = |name| Pod { name, targets: 0..5, client: proxy.connect() };
+    let (mut pods, start) = (["a", "b"].map(pod), now_ms());
+    push_round(&mut pods[..1], start, 0);
+    (1..PLACED).for_each(|round| push_round(&mut pods, start, round));
+    pods[1].targets = 5..10;
+    (PLACED..3 * PLACED).for_each(|round| push_round(&mut pods, start, round));
+    assert_eq!(proxy.running.admin_state.groups.promotions(Cause::Coverage), 0);
 }
 
 #[test]
