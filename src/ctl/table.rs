@@ -175,10 +175,11 @@ fn group(group: &Group, now: i64, out: &mut String) {
         ("another", None) => "led by another node".to_owned(),
         _ => "led by nobody".to_owned(),
     };
+    let is_led = group.lead == "us";
     let _ = write!(out, "\n{}: {lead}", describe_group(&group.tenant, &group.group));
     match &group.marks[..] {
         // Only the leader knows how the group is doing.
-        [] if group.lead == "us" => _ = write!(out, ", {}", text(&group.stage)),
+        [] if is_led => _ = write!(out, ", {}", text(&group.stage)),
         marks => marks.iter().for_each(|mark| _ = write!(out, ", {}", text(&mark.text))),
     }
     if group.pinned {
@@ -190,14 +191,15 @@ fn group(group: &Group, now: i64, out: &mut String) {
             write!(out, ", '{}' is to be {what}", text(wish.source.as_deref().unwrap_or_default()));
     }
     out.push('\n');
+    // A source that pushes to the leader is not silent, although this node no longer hears it.
     let rows = group.sources.iter().map(|it| {
         [
             if it.promoted { "*" } else { "" }.to_owned(),
             text(&it.name),
             it.weight.to_string(),
             text(&it.address),
-            or_dash(it.silence.map(seconds)),
-            or_dash(it.newest.map(|at| since(now, at))),
+            or_dash(it.silence.filter(|_| is_led).map(seconds)),
+            or_dash(it.newest.filter(|_| is_led).map(|at| since(now, at))),
             or_dash(it.series),
             or_dash(it.targets),
             text(if it.promoted { "promoted" } else { it.why_not.as_deref().unwrap_or_default() }),
