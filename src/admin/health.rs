@@ -81,7 +81,14 @@ pub fn replicas<'r>(
     let reports = Vec::from_iter(reports);
     let are_few =
         reports.iter().map(|it| it.replicas_up).sum::<u64>() <= REPLICAS_LISTED_MAX as u64;
-    let up = reports.iter().filter(|_| are_few).flat_map(|it| &it.replicas).cloned();
+    let mut up: Vec<Component> = Vec::new();
+    for report in reports.iter().filter(|_| are_few) {
+        // While the lead moves, the former leader's last report lists the same groups.
+        let is_listed = |it: &&Component| {
+            up.iter().any(|up| (&up.tenant, &up.group) == (&it.tenant, &it.group))
+        };
+        up.extend(Vec::from_iter(report.replicas.iter().filter(|it| !is_listed(it)).cloned()));
+    }
     replicas_down(open).into_iter().take(REPLICAS_LISTED_MAX).chain(up).collect()
 }
 
@@ -167,6 +174,13 @@ mod tests {
         let leader = Report { storages: listed, replicas_up: 2, ..Report::default() };
         let row = storages(&own, &[(([10, 0, 0, 2], 1).into(), leader)], &[]).remove(0);
         (row.state, row.since, row.text)
+    }
+
+    #[test]
+    fn the_replicas_that_two_leaders_report_are_listed_once() {
+        let listed = ["promoted", "standby"].map(|it| Component::up("10.0.0.1", None, it)).into();
+        let report = Report { replicas: listed, replicas_up: 2, ..Report::default() };
+        assert_eq!(replicas([&report, &report].into_iter(), &[]).len(), 2);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::admin::report::Report;
 use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::time::{Millis, UnixMillis};
-use crate::diagnosis::snapshot::{Cluster, Departure};
+use crate::diagnosis::snapshot::{Cluster, Departure, InheritedOutage};
 use crate::diagnosis::storage::is_outage;
 use crate::incidents::kind::Kind;
 
@@ -38,6 +38,8 @@ pub struct Peers {
     last_ending_at: Option<Millis>,
     /// Nodes that have left and have not been replaced, oldest first.
     gone: Vec<Departure>,
+    /// Oldest first.
+    inherited_outages: Vec<InheritedOutage>,
 }
 
 /// The parts of one live node's status report that have arrived so far.
@@ -97,10 +99,14 @@ impl Peers {
                     at: now,
                     unix_at: unix_now,
                     is_planned,
-                    outages: outages(&report),
                 });
             }
+            let inherit =
+                |(storage, start)| InheritedOutage { storage, start, node_left_at: unix_now };
+            self.inherited_outages.extend(outages(&report).into_iter().map(inherit));
         }
+        self.inherited_outages
+            .drain(..self.inherited_outages.len().saturating_sub(DEPARTED_PEERS_MAX));
         self.members.retain(|address, _| living.contains(address));
         let joined = living.iter().filter(|it| !self.members.contains_key(it));
         let mut joined: Vec<_> = joined.copied().collect();
@@ -155,6 +161,7 @@ impl Peers {
             others: self.members.len(),
             last_ending_at: self.last_ending_at,
             gone: self.gone.clone(),
+            inherited_outages: self.inherited_outages.clone(),
             has_outage: self.reports(now).iter().any(|(_, it)| !outages(it).is_empty()),
         }
     }
@@ -214,6 +221,22 @@ mod tests {
         assert!(with_members(peers, &[3, 4]).is_empty(), "its successor came first");
         peers.on_members(&[3, 4, 5].map(node), REPORT_TIMEOUT.times(2), UnixMillis(0));
         assert!(with_members(peers, &[4, 5]).is_empty(), "an earlier release says no goodbye");
+    }
+
+    #[test]
+    fn the_start_of_an_outage_is_kept_when_the_node_that_reported_it_is_back() {
+        let peers = &mut Peers::new(2);
+        with_members(peers, &[1]);
+        let incident = json!({ "name": "s", "start": 7, "problem": "storage s: outage" });
+        let report = json!({ "faults": [{ "kind": Kind::Endpoint.name(), "incident": incident }] });
+        let report = serde_json::from_value(report).expect("a report");
+        for piece in split_report(&report) {
+            peers.on_report_piece(node(1), piece, REPORT_TIMEOUT);
+        }
+        with_members(peers, &[]);
+        with_members(peers, &[1]);
+        let outages = peers.snapshot(REPORT_TIMEOUT).inherited_outages;
+        assert_eq!(Vec::from_iter(outages.iter().map(|it| (&*it.storage, it.start.0))), [("s", 7)]);
     }
 
     #[test]

@@ -161,6 +161,7 @@ fn storage(state: &AdminState, endpoint: &Endpoint, now: Millis) -> Storage {
         has_address: !endpoint.addresses.now().is_empty(),
         timeout: endpoint.remote_timeout,
         has_answered_since: last_error.iter().any(|it| history.waiting.is_answered_since(it.0)),
+        accepted_at: history.conflicts.taken_at(),
         last_error,
         last_rejection: history.last_rejection.last(),
         waiting: waiting.collect(),

@@ -35,11 +35,9 @@ pub fn document(state: &AdminState) -> String {
     let is_present = |loss: &Loss| losses::is_present(loss, &open, now);
     let missing = summary.missing(&losses, is_present, now);
     let groups = groups_json(state, &open, &losses);
-    let past = match Severity::named(&missing.severity) {
-        Some(Severity::Wrong | Severity::Missing) => Past::Loss,
-        _ if groups.is_empty() && summary.sum(|it| it.replicas_up) == 0 => Past::NoSender,
-        _ => Past::Clean,
-    };
+    let has_loss =
+        matches!(Severity::named(&missing.severity), Some(Severity::Wrong | Severity::Missing));
+    let past = Past::of(has_loss, !groups.is_empty(), summary.sum(|it| it.replicas_up));
     let mut notes = summary.notes();
     if state.has_only_default_group() {
         notes.iter_mut().for_each(|text| *text = without_default_group(text));

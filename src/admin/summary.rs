@@ -134,12 +134,15 @@ impl Summary<'_> {
         let saved = covered as f64 / received.max(1) as f64;
         let verb = if self.is_trial() { "would be stored" } else { "stored" };
         let text = match received {
-            0 => "No samples are counted yet: counting begins when a group has two replicas."
+            0 => "No samples are counted yet. Only groups with two or more replicas count."
                 .to_owned(),
             _ => {
                 let end = match received.saturating_sub(stored.saturating_add(covered)) {
                     // A saving is no news beside a loss of one sample in a hundred.
-                    missed if missed > received / 100 => format!(", {} missed", grouped(missed)),
+                    // Each replica's copy of a missing sample counts.
+                    missed if missed > received / 100 => {
+                        format!(", up to {} missed", grouped(missed))
+                    }
                     // A new leader may have discarded some that its predecessor had stored.
                     _ if stored == 0 => String::new(),
                     _ => format!(": {:.0}% were duplicates", saved * 100.0),
@@ -216,7 +219,7 @@ mod tests {
         let samples =
             Summary { own: &Report { received: 2, covered: 1, ..Report::default() }, others: &[] }
                 .samples();
-        assert_eq!(samples.text, "2 samples received, 0 stored, 1 missed.");
+        assert_eq!(samples.text, "2 samples received, 0 stored, up to 1 missed.");
         let own = &Report { received: 4, covered: 4, ..Report::default() };
         assert_eq!(Summary { own, others: &[] }.samples().text, "4 samples received, 0 stored.");
     }

@@ -31,9 +31,10 @@ pub fn findings(snapshot: &Snapshot) -> Vec<Finding> {
 
 /// Returns how the storage responds to a group. A ledger that sends nothing can't tell, so it goes by
 /// the other groups' requests, or by the leader's report.
-fn health_for(seat: &Seat, Snapshot { storages, cluster, .. }: &Snapshot) -> EndpointHealth {
+fn health_for(seat: &Seat, Snapshot { storages, cluster, time, .. }: &Snapshot) -> EndpointHealth {
     let is_down = || storages.iter().any(Storage::is_down) || !seat.is_led() && cluster.has_outage;
     match seat.ledger.endpoint_health {
+        _ if storages.iter().any(|it| it.turns_away(&seat.name, *time)) => EndpointHealth::Down,
         EndpointHealth::Well if is_down() => EndpointHealth::Down,
         health => health,
     }

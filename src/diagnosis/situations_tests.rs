@@ -166,14 +166,13 @@ impl Snapshot {
         (self.seat().lost_standby, _) = (Some(Arc::new(lost)), self.seat().sources.pop());
     }
 
-    fn lose_node(&mut self, at: u64, outages: Vec<(String, UnixMillis)>) {
+    fn lose_node(&mut self, at: u64) {
         let address = ([10, 0, 0, 2], 1).into();
         self.cluster.gone.push(Departure {
             address,
             at: second(at),
             unix_at: unix(at),
             is_planned: false,
-            outages,
         });
     }
 }
@@ -231,6 +230,20 @@ const SITUATIONS: &[Situation] = &[
         it.storages[0].last_error = Some(it.error("answers 401"));
         it.lose(LossCause::Denied, "answers 401: ");
     }, "samples are being lost", &["answers 401. Check the credentials", "!401:", "!413"]),
+    ("a wrong password after an outage", |it| {
+        it.wait(WaitingPlace::Hold, NOW - 20, "answers 401");
+        it.ledger().endpoint_health = EndpointHealth::RefusesSome;
+        it.hold_back(Hindrance::Refused(B));
+    }, "storage 's' is denying access", &["have all failed", "!accepts all but", "!ctl skip"]),
+    ("a wrong password of only some requests", |it| {
+        it.wait(WaitingPlace::Hold, NOW - 20, "answers 401");
+        (it.storages[0].accepted_at, it.ledger().endpoint_health) = (second(NOW), EndpointHealth::RefusesSome);
+        it.hold_back(Hindrance::Refused(B));
+    }, "storage 's' is denying access", &["accepts all but", "ctl skip"]),
+    ("a wrong password, and a standby that is ahead", |it| {
+        it.storages[0].last_error = Some(it.error("answers 401"));
+        it.refuse(1, Refusal::Ahead);
+    }, "storage 's' is denying access", &["!is well"]),
     ("a new password is wrong", |it| it.storages[0].last_error = Some(it.error("denies the new credentials from its files")),
         "storage 's' is denying the new credentials", &["Correct the file"]),
     ("an outage that this ledger has not met", |it| { it.wait(WaitingPlace::Source, NOW, "answers 503"); it.hold_back(Hindrance::Gap) },
@@ -307,6 +320,14 @@ const SITUATIONS: &[Situation] = &[
         "the senders in group 'g' are not replicas of each other", &["senders 'b' and 'a'"]),
     ("scrapes fail by chance", |it| it.lack(TargetProblem::Unsteady, true), WELL, &["keep filling in"]),
     ("scrapes keep failing", |it| it.lack(TargetProblem::Unsteady, false), "replica 'a' in group 'g' is missing targets", &[]),
+    ("only the standby has a target", |it| it.lack(TargetProblem::Absent, false),
+        "replica 'a' in group 'g' is missing targets", &["fills in meanwhile"]),
+    ("each replica has a target that the other lacks", |it| {
+        it.lack(TargetProblem::Unreachable, false);
+        let surveys = Arc::make_mut(&mut it.ledger().survey);
+        surveys.entry(A).or_default().targets.lacking = [1, 1, 0];
+        surveys.entry(B).or_default().targets.lacking = [0, 1, 0];
+    }, "replica 'a' in group 'g' is missing targets", &["!fills in"]),
     ("a new shard is not counted yet", |it| { it.lack(TargetProblem::Absent, false); it.seat().sources[1].is_unplaced = true },
         WELL, &["!incident"]),
     ("a target fails before the first count", |it| { it.lack(TargetProblem::Unreachable, false); it.seat().sources[1].is_unplaced = true },
@@ -325,7 +346,7 @@ const SITUATIONS: &[Situation] = &[
     ("old samples are only a suspicion", |it| it.seat().sources[0].clock_offset = Some((-14_000, ClockBasis::Up)), WELL, &["!incident"]),
 
     ("a node dies, with what follows from it", |it| {
-        it.lose_node(NOW - 5, Vec::new());
+        it.lose_node(NOW - 5);
         it.errors.push((Kind::NoCopies, it.error("refused")));
         it.refuse(0, Refusal::NoLeader);
     }, "replica 'a' in group 'g' is being told to retry later", &["node 10.0.0.2:1 has not answered"]),
@@ -395,7 +416,12 @@ fn a_hanging_storage_is_down_since_its_first_silence_even_if_that_met_the_former
     for (died, start) in [(NOW - 35, -110), (NOW - 100, -30)] {
         let mut snapshot = healthy(NOW);
         hang(&mut snapshot);
-        snapshot.lose_node(died, vec![("s".into(), unix(NOW - 110))]);
+        let outage = InheritedOutage {
+            storage: "s".into(),
+            start: unix(NOW - 110),
+            node_left_at: unix(died),
+        };
+        snapshot.cluster.inherited_outages.push(outage);
         assert_eq!(findings(&snapshot)[0].since, Some(unix(NOW.saturating_add_signed(start))));
     }
 }

@@ -75,6 +75,8 @@ pub struct Cluster {
     pub last_ending_at: Option<Millis>,
     /// Nodes that have left and have not been replaced, oldest first.
     pub gone: Vec<Departure>,
+    /// These stay when their node is back: it has forgotten them.
+    pub inherited_outages: Vec<InheritedOutage>,
     /// Another node reports an outage of a storage now.
     pub has_outage: bool,
 }
@@ -86,8 +88,14 @@ pub struct Departure {
     pub unix_at: UnixMillis,
     /// The node has announced its shutdown.
     pub is_planned: bool,
-    /// The storages that its last report had as down, each with the start of that outage.
-    pub outages: Vec<(String, UnixMillis)>,
+}
+
+/// A storage that was down in the last report of a node that has left.
+#[derive(Clone, Debug)]
+pub struct InheritedOutage {
+    pub storage: String,
+    pub start: UnixMillis,
+    pub node_left_at: UnixMillis,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -98,6 +106,8 @@ pub struct Storage {
     pub last_error: Option<LastError>,
     /// Some request has got a final response after `last_error`.
     pub has_answered_since: bool,
+    /// Roughly the time of its last 2xx, or 0.
+    pub accepted_at: Millis,
     pub last_rejection: Option<LastError>,
     pub waiting: Vec<WaitingSender>,
     /// The error of the issuer of its tokens.

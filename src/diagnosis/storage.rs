@@ -9,6 +9,7 @@ use crate::base::text::{counted, shell_word};
 use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::snapshot::{ListedLoss, Queue, Snapshot, Storage, Time, WaitingSender};
 use crate::diagnosis::words::describe_group;
+use crate::election::source::GroupName;
 use crate::incidents::finding::Finding;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss::LossCause;
@@ -121,6 +122,28 @@ impl Storage {
         };
         !self.has_answered_since && self.waiting.iter().any(is_outage)
     }
+
+    /// Returns whether it refuses a group's requests for their credentials or their URL, and accepts
+    /// none. Nothing is wrong with their samples then.
+    pub(super) fn turns_away(&self, group: &GroupName, time: Time) -> bool {
+        let is_turned_away = |message: &str| {
+            let meaning = WriteAnswer::of_message(message).map(|it| it.meaning);
+            matches!(meaning, Some(Meaning::Denied | Meaning::NotFound))
+        };
+        let waits = |WaitingSender { waiting, names }: &WaitingSender| {
+            waiting.place <= WaitingPlace::Hold
+                && names.as_ref().is_some_and(|it| it.0 == *group)
+                && is_turned_away(&waiting.message)
+                && time.unix_at(self.accepted_at) <= waiting.since
+        };
+        // The last error may be another group's, so a moment without a success says nothing.
+        let is_lasting = |(at, message): &(Millis, String)| {
+            is_turned_away(message)
+                && time.now.since(*at) < SENDER_RETRIES_WITHIN
+                && at.since(self.accepted_at) >= SENDER_RETRIES_WITHIN
+        };
+        self.waiting.iter().any(waits) || self.last_error.as_deref().is_some_and(is_lasting)
+    }
 }
 
 /// Returns whether a problem is that some storage is down or failing.
@@ -210,12 +233,12 @@ fn outage(
 fn start_of(oldest: &Waiting, storage: &Storage, snapshot: &Snapshot) -> UnixMillis {
     let is_timeout = oldest.message.starts_with(READ_TIMEOUT);
     let since = if is_timeout { oldest.since.before(storage.timeout) } else { oldest.since };
-    let gone = snapshot.cluster.gone.iter().filter(|it| {
-        Cause::of(&oldest.message).name() == OUTAGE
-            && since <= it.unix_at.after(SENDER_RETRIES_WITHIN)
+    let reported = snapshot.cluster.inherited_outages.iter().filter(|it| {
+        it.storage == storage.name
+            && Cause::of(&oldest.message).name() == OUTAGE
+            && since <= it.node_left_at.after(SENDER_RETRIES_WITHIN)
     });
-    let reported = gone.flat_map(|it| &it.outages).filter(|(name, _)| *name == storage.name);
-    reported.map(|(_, start)| *start).fold(since, UnixMillis::min)
+    reported.map(|it| it.start).fold(since, UnixMillis::min)
 }
 
 /// Says in one sentence whose requests wait, where, and since when.

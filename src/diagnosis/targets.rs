@@ -27,6 +27,8 @@ pub struct Lack<'s> {
     pub worst: Vec<&'s ProblemTarget>,
     /// The replicas seem to shard their targets on purpose.
     is_intended: bool,
+    /// Where each replica has targets that the other lacks, one may have replaced another, and is not filled in.
+    is_filled: bool,
 }
 
 /// Lists the lacks of each source of a seat. `name_of` returns `None` for a source of another seat.
@@ -54,11 +56,18 @@ pub fn lacks(
                 .is_some_and(|it| it.targets.lacking[TargetProblem::Absent as usize] > 0);
             let text = format!("{holders} {} that '{own}' lacks", targets(unreachable + absent));
             let is_intended = *unreachable == 0 && lacks_too;
-            all.push(Lack { source: own.clone(), text, worst: lacked, is_intended });
+            let is_filled = *absent == 0 || !lacks_too;
+            all.push(Lack { source: own.clone(), text, worst: lacked, is_intended, is_filled });
         }
         if *unsteady > 0 {
             let text = format!("standbys keep filling in for '{own}' at {}", targets(*unsteady));
-            all.push(Lack { source: own, text, worst: now_and_then, is_intended: false });
+            all.push(Lack {
+                source: own,
+                text,
+                worst: now_and_then,
+                is_intended: false,
+                is_filled: true,
+            });
         }
     }
     all
@@ -86,7 +95,7 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
     let newcomers =
         live().filter(|it| it.live_since.is_some_and(|it| time.now.since(it) < RESHARD_MAX));
     let is_resharding = live().count() > 2 && newcomers.count() > 0;
-    let sentence = |Lack { source, text, worst, .. }| {
+    let sentence = |Lack { source, text, worst, is_filled, .. }| {
         let named = worst.iter().filter(|it| it.name.is_some()).take(2);
         let mut named = Vec::from_iter(named.map(target));
         named.extend(worst.first().filter(|_| named.is_empty()).map(target));
@@ -95,7 +104,10 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
         let is_unsteady = worst.iter().all(|it| it.lack == TargetProblem::Unsteady);
         let is_chance = worst.iter().all(|it| it.may_be_chance);
         let severity = if is_chance || is_resharding { Severity::Note } else { Severity::Wrong };
-        let found = Kind::LackingTargets.found(text).of("replica", &source).aspect(is_unsteady);
+        let mut found = Kind::LackingTargets.found(text).of("replica", &source).aspect(is_unsteady);
+        if is_filled {
+            found.remedy += " Another replica fills in meanwhile.";
+        }
         // A failed scrape is the replica's own word. Neither a new shard nor an outage explains it.
         if worst.iter().any(|it| it.lack == TargetProblem::Unreachable) {
             return Finding { severity, ..found };

@@ -123,7 +123,7 @@ kinds! {
     ClockOff: "clock_off", "a replica's clock" "is off",
         "Check NTP on that machine. If all replicas are off, check it on Highlander's machine.";
     LackingTargets: "lacking_targets", "a replica" "is missing targets",
-        "Look at that replica's /targets page. Another replica fills in meanwhile.";
+        "Look at that replica's /targets page.";
     OddParameter: "odd_parameter", "a parameter in a sender's URL" "is wrong",
         "Correct the remote_write URL of that Prometheus.";
 }

@@ -26,6 +26,18 @@ pub enum Past {
     Clean,
 }
 
+impl Past {
+    pub fn of(has_loss: bool, has_groups: bool, replicas_up: u64) -> Past {
+        match (has_loss, replicas_up) {
+            (true, 1..) => Past::Loss,
+            // After a restart the list of losses is there before any sender.
+            (true, 0) => Past::NoSender,
+            (false, 0) if !has_groups => Past::NoSender,
+            (false, _) => Past::Clean,
+        }
+    }
+}
+
 pub fn verdict(open: &[Open<'_>], past: Past) -> (Severity, String) {
     // Other notes, such as a replica's restart, leave the data flowing.
     let stops_data = |kind: Kind| kind.makes_unready() || kind == Kind::NothingPromoted;
@@ -72,6 +84,12 @@ mod tests {
         assert_eq!(verdict(&wrong, Past::Clean), expected);
         let both = [wrong[2], open(Kind::NothingPromoted, Severity::Missing)];
         assert_eq!(verdict(&both, Past::Clean).1, "nothing_promoted (and 1 more problem)");
+    }
+
+    #[test]
+    fn data_is_said_to_flow_again_only_when_a_replica_is_up() {
+        let headlines = [0, 1].map(|up| verdict(&[], Past::of(true, true, up)).1);
+        assert_eq!(headlines, ["waiting for the first sender", "data is flowing again"]);
     }
 
     #[test]
