@@ -106,9 +106,14 @@ pub fn push_pair(node: &Proxy) -> i64 {
     start
 }
 
-fn push_until_accepted(node: &Proxy, request: &[u8]) {
+/// Returns the connection of the last attempt.
+fn push_until_accepted(node: &Proxy, request: &[u8]) -> Client {
     let deadline = Instant::now() + Duration::from_secs(20);
-    while node.connect().ask(request).status != 204 {
+    loop {
+        let mut client = node.connect();
+        if client.ask(request).status == 204 {
+            return client;
+        }
         assert!(Instant::now() < deadline, "refused for 20 s");
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -118,21 +123,23 @@ fn push_until_accepted(node: &Proxy, request: &[u8]) {
 /// a little later. Nothing may be missing then, or be there twice.
 pub fn assert_filled_by_standby(node: &Proxy, endpoint: &Endpoint, start: i64) {
     let push = |source, scrapes: std::ops::Range<i64>, late, value| {
-        for scrape in scrapes {
+        Vec::from_iter(scrapes.map(|scrape| {
             let at = start + scrape * 1000 + late;
-            push_until_accepted(node, &write(source, 1, Protocol::V1, at, value));
-        }
+            push_until_accepted(node, &write(source, 1, Protocol::V1, at, value))
+        }))
     };
     let answered = || {
         [Counter::Held, Counter::Forwarded, Counter::Relayed, Counter::Refused]
             .map(|it| node.count(it))
     };
     let before = answered();
-    std::thread::scope(|scope| {
-        scope.spawn(|| push("a", BACK..END, 0, 1.0));
+    // Without a connection, `a` would be lost before a slow `b` is through.
+    let _connections = std::thread::scope(|scope| {
+        let of_a = scope.spawn(|| push("a", BACK..END, 0, 1.0));
         until("the first is back", || answered() != before);
         std::thread::sleep(Duration::from_millis(700));
         push("b", PUSHED..END, 300, 2.0);
+        of_a.join().expect("it is accepted")
     });
     let of_a = |scrape| (start + scrape * 1000, 1.0);
     let of_b = (PUSHED..BACK).map(|scrape| (start + scrape * 1000 + 300, 2.0));
