@@ -96,6 +96,12 @@ impl Operator {
 
         let headline = "document.querySelector('#headline').textContent.toLowerCase()";
         self.browser.until(&format!("{headline}.startsWith({verdict:?})"));
+        // The tab says the same, and counts nothing by itself: one cause may have several incidents.
+        let tab = match severity {
+            "well" => "'highlander'".to_owned(),
+            _ => format!("`${{{headline}}} · highlander`"),
+        };
+        self.browser.until(&format!("document.title.toLowerCase() === {tab}"));
         let coloured = "document.querySelectorAll('.component .chip:is(.bad, .warn)').length";
         self.browser.until(&format!("{coloured} === {}", down.len()));
     }
