@@ -9,8 +9,8 @@
 //!
 //! Counting by address would not do: behind a NAT or a balancer, one address has many senders. So
 //! two values are compared only if one sender has shown both: in one request, or on one connection
-//! that no balancer pools. With 6 targets of `east` and 2 of `disks`, `disks` is foreign. `west` at
-//! the same address is never compared with `east`.
+//! that no balancer pools. That counts for its replicas too. With 6 targets of `east` and 2 of
+//! `disks`, `disks` is foreign. `west` at the same address is never compared with `east`.
 //!
 //! A request belongs to the first of these:
 //!

@@ -85,7 +85,7 @@ pub struct Value {
     weight_against: u64,
     /// Of the values that have come in one request with this one, that with the most targets.
     pub in_request: Option<Name>,
-    /// The group of a connection that has brought this value too.
+    /// The group of a connection that has brought this value too, or of a replica that has.
     pub on_connection: Option<Name>,
     pub heard_at: Millis,
 }
@@ -128,9 +128,19 @@ impl Client {
                 self.link(value, group, |it| &mut it.on_connection);
                 self.link(group, value, |it| &mut it.on_connection);
             }
+            self.adopt_link_of_replica(value);
         }
         for tally in tallies.iter().filter(|it| !it.ups.is_empty()) {
             self.review(&tally.value, tally.ups[0].1);
+        }
+    }
+
+    /// Links a value to one of the client's groups if another replica has shown its targets there.
+    /// Whether two values come together is chance, and replicas that disagree are stored twice.
+    fn adopt_link_of_replica(&mut self, value: &[u8]) {
+        let group = self.values.get(value).and_then(|it| it.foreign_to.clone());
+        if let Some(group) = group.filter(|it| !self.is_shared() && self.targets(it) > 0) {
+            self.link(value, &group, |it| &mut it.on_connection);
         }
     }
 

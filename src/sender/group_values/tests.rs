@@ -127,6 +127,23 @@ fn a_replica_at_a_new_address_learns_from_the_targets_of_the_other() {
 }
 
 #[test]
+fn a_replica_that_has_never_sent_two_values_together_follows_the_one_that_has() {
+    let values = &mut GroupValues::default();
+    let at = |address, second: u64| Line { now: second * 1000, ..Line::at(address) };
+    // The third address has two replica names, and so may have two clusters.
+    Line { replica: 1, ..Line::at(3) }.send(values, "east+123");
+    for second in (0..200).step_by(10) {
+        for address in 1..=3 {
+            assert_eq!(at(address, second).send(values, "east+123"), "east");
+            assert_eq!(at(address, second).send(values, "db+1"), "db");
+        }
+    }
+    assert_eq!(at(1, 200).send(values, "east+123 db+1"), "east");
+    let groups = [2, 3, 2].map(|address| at(address, 200).send(values, "db+1"));
+    assert_eq!(groups, ["east", "db", "east"]);
+}
+
+#[test]
 fn a_new_replica_finds_its_group_by_a_target_that_came_before_the_others_majority() {
     for first_round in [
         "disks+1, east+1, east+2",

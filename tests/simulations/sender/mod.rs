@@ -110,6 +110,8 @@ fn seeds_that_have_broken_a_law_keep_it() {
     assert_pinned(&seeds.map(Plan::of), run);
     // A replica has been refused since its start, and its first own pause passes for its death.
     assert_pinned(&[Plan::with_lagging_standby(179_921_400_001_048)], run);
+    // Behind a balancer, only one replica happens to send a new target together with the others.
+    assert_pinned(&[Plan::of(179_921_400_000_668)], run);
 }
 
 #[test]
