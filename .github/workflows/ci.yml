@@ -30,7 +30,7 @@ jobs:
     timeout-minutes: 90
     container:
       # The tests take their peers from Debian. They need io_uring, mounts and namespaces.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init --shm-size 1g
     steps:
       - uses: actions/checkout@v5
@@ -58,7 +58,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init --shm-size 1g
     steps:
       - uses: actions/checkout@v5
@@ -85,7 +85,7 @@ jobs:
     timeout-minutes: 60
     container:
       # The released image gets the libraries of this Debian. Buildah needs mounts.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v5

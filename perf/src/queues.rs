@@ -252,7 +252,7 @@ fn push(options: &Options, address: SocketAddr, requests: u64) -> Result<u64, Fa
         let mut bodies = Bodies::of(options, number)?;
         // Relaxed: a lone count.
         let take =
-            || left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            || left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         let mut sent = 0;
         while let Ok(ticket) = take() {
             let body = bodies.next(ticket)?;

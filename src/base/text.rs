@@ -52,9 +52,8 @@ pub fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {
         return text.into();
     }
-    let is_boundary = |at: &usize| text.is_char_boundary(*at);
-    let front = (0..=bytes_max / 2).rev().find(is_boundary).unwrap_or(0);
-    let back = (text.len() - bytes_max / 2..).find(is_boundary).unwrap_or(text.len());
+    let front = text.floor_char_boundary(bytes_max / 2);
+    let back = text.ceil_char_boundary(text.len() - bytes_max / 2);
     format!("{}[… {} bytes …]{}", &text[..front], back - front, &text[back..]).into()
 }
 

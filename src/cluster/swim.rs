@@ -115,7 +115,7 @@ fn foca_config() -> Config {
         max_transmissions: NonZeroU8::new(10).expect("not zero"),
         suspect_to_down_after: SUSPECT_MAX.into(),
         // A node rejoins under a new generation, so the dead generation can stay dead.
-        remove_down_after: Some(Duration::from_secs(3600)),
+        remove_down_after: Some(Duration::from_hours(1)),
         max_packet_size: some(PAYLOAD_BYTES_MAX - MESSAGE_TAG_BYTES),
         notify_down_members: true,
         periodic_announce: every(Millis(10_000), 1),

@@ -34,7 +34,7 @@ fn bare_ip(text: &str) -> Option<IpAddr> {
     match text {
         "localhost" => Some(Ipv4Addr::LOCALHOST.into()),
         "*" => Some(Ipv4Addr::UNSPECIFIED.into()),
-        _ => match text.strip_prefix('[').and_then(|text| text.strip_suffix(']')) {
+        _ => match text.strip_circumfix('[', ']') {
             Some(bare) => bare.parse::<Ipv6Addr>().ok().map(IpAddr::from),
             None => text.parse().ok(),
         },

@@ -28,7 +28,7 @@ impl Profiles {
         for raw in text.lines() {
             let ends = [" #", " ;", "\t#", "\t;"].into_iter().filter_map(|it| raw.find(it));
             let line = raw[..ends.min().unwrap_or(raw.len())].trim();
-            if let Some(section) = line.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+            if let Some(section) = line.strip_circumfix('[', ']') {
                 (name, is_nested) = (name_of(section.trim()).map(str::trim), false);
                 name.inspect(|name| _ = self.0.entry((*name).to_owned()).or_default());
             } else if let Some((name, (key, value))) = name.zip(line.split_once('='))

@@ -97,7 +97,7 @@ impl DemoResult {
 fn gaps(times: impl Iterator<Item = i64>, period: &ScrapePeriod) -> Vec<i64> {
     let mut times: Vec<i64> = times.chain([period.start_ms, period.end_ms]).collect();
     times.sort_unstable();
-    times.windows(2).map(|pair| pair[1] - pair[0]).collect()
+    times.array_windows().map(|[earlier, later]| later - earlier).collect()
 }
 
 /// True beyond one and a half intervals. The half allows for another phase: after a failover the

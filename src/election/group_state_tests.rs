@@ -90,14 +90,14 @@ fn a_group_is_forgotten_only_when_no_source_is_left() {
 
 #[test]
 fn a_group_that_had_a_standby_is_missed_when_it_is_forgotten_and_until_it_is_back() {
-    let is_lost = |groups: GroupRegistry, had_standby| {
+    let is_lost = |groups: GroupRegistry, had_standby: bool| {
         let group = groups.group(&group_name("a")).expect("there is room");
         let sources = LostStandby {
             names: vec!["x".into(), "y".into()],
             since: Millis(1),
             ..LostStandby::default()
         };
-        group.set_lost_standby(Some(sources).filter(|_| had_standby));
+        group.set_lost_standby(had_standby.then_some(sources));
         groups.forget_unused();
         assert!(groups.lost_groups().is_empty(), "it is there");
         groups.forget_unused();

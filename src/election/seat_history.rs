@@ -38,7 +38,7 @@ impl SeatHistory {
     /// Returns the sources and causes if the seat is flapping.
     pub fn flapping(&self, now: Millis) -> Option<SeatFlapping> {
         let (first, last) = (self.0.first()?, self.0.last()?);
-        let pauses = self.0.windows(2).map(|two| two[1].at.since(two[0].at));
+        let pauses = self.0.array_windows().map(|[earlier, later]| later.at.since(earlier.at));
         let rest = pauses.max()?.times(2).max(FLAPPING_QUIET_MIN);
         let sources: BTreeSet<&String> = self.0.iter().map(|it| &it.source).collect();
         let is_unrest = self.0.len() == FLAPPING_PROMOTIONS_MIN

@@ -230,7 +230,7 @@ impl SourceState {
         // AcqRel: a thread that forgets the source must see all attached connections, and the other
         // way round.
         let attached_connections =
-            self.attached_connections.fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| {
+            self.attached_connections.try_update(Ordering::AcqRel, Ordering::Acquire, |count| {
                 (count != ATTACHED_FORGOTTEN).then(|| count + 1)
             });
         if attached_connections.is_err() {

@@ -90,10 +90,8 @@ impl Cursor {
 
     /// Moves the send position past the leading records that have been sent.
     fn advance(&mut self) {
-        while self.in_flight.front().is_some_and(|record| record.is_sent) {
-            if let Some(record) = self.in_flight.pop_front() {
-                self.sent = record.sequence;
-            }
+        while let Some(record) = self.in_flight.pop_front_if(|record| record.is_sent) {
+            self.sent = record.sequence;
         }
     }
 

@@ -24,7 +24,7 @@ impl LargeBodyBudget {
         let reserve =
             if bytes <= BODY_PREALLOCATED_BYTES_MAX { USUAL_BODIES_RESERVE_BYTES } else { 0 };
         // Relaxed: the count guards no other data.
-        let taken = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |taken| {
+        let taken = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |taken| {
             taken.checked_add(bytes).filter(|sum| *sum <= LARGE_BODIES_BYTES_MAX + reserve)
         });
         taken.is_ok().then(|| BudgetShare { budget: self.clone(), bytes })

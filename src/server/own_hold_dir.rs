@@ -40,7 +40,7 @@ const LEFT_BEHIND_FILE: &str = "left-behind";
 const CHANGED_PREFIX: &str = "changed-";
 const NAME_PREFIX: &str = "hold-";
 /// Records of sent requests and the list of losses are kept this long for their owner's return.
-const UNUSED_KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
+const UNUSED_KEPT_FOR: Duration = Duration::from_hours(24);
 
 /// The directory below which the program keeps its state, or why there is none.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -56,7 +56,7 @@ impl ClientTls {
 /// Parses the name that a certificate must be made out to: a DNS name, or an address with or
 /// without brackets.
 pub fn server_name(host: &str) -> Option<ServerName<'static>> {
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    let bare = host.strip_circumfix('[', ']').unwrap_or(host);
     ServerName::try_from(bare.to_owned()).ok()
 }
 

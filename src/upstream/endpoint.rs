@@ -176,7 +176,7 @@ impl LogRateLimit {
     pub fn allows(&self, now: Millis) -> bool {
         let next = |due| (now.0 >= due).then_some(now.after(ERROR_SHOWN_FOR).0);
         // Relaxed: the timestamp guards no other data.
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 }
 

@@ -49,7 +49,7 @@ pub fn objections(
         let mut beside = [before, after].into_iter().flatten();
         let own = match beside.find(|it| !needs_near || near.contains(&it.time)) {
             Some(stored) => series.owner(stored),
-            None => Some(picks[0].replica).filter(|_| !needs_near),
+            None => (!needs_near).then_some(picks[0].replica),
         };
         // The stored replica's samples go on with its total. They may rise above that of its
         // successor.
@@ -91,7 +91,9 @@ pub fn objections(
 /// replica as none does.
 fn is_gauge(series: &Paired) -> bool {
     let falls = |own: &[Sample]| {
-        own.windows(2).any(|it| (it[0].value * RESET_SHARE_MAX..it[0].value).contains(&it[1].value))
+        own.array_windows().any(|[earlier, later]| {
+            (earlier.value * RESET_SHARE_MAX..earlier.value).contains(&later.value)
+        })
     };
     let mut long_enough = series.own.iter().filter(|it| it.len() > ROUNDS_APART_MIN).peekable();
     long_enough.peek().is_some() && long_enough.all(|it| falls(it))

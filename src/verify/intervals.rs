@@ -144,7 +144,7 @@ fn steps_around(own: &[Sample], time: i64) -> [Option<Step>; 2] {
         let step = Interval(length(end)?);
         let may_repeat =
             [end - 1, end + 1].into_iter().any(|it| length(it).is_none_or(|it| step.is_about(it)));
-        Some(Step { length: step, may_repeat }).filter(|_| step.0 > 0)
+        (step.0 > 0).then_some(Step { length: step, may_repeat })
     };
     let end = own.partition_point(|it| it.time < time);
     [step(end), own.get(end).filter(|it| it.time == time).and_then(|_| step(end + 1))]

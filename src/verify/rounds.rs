@@ -113,7 +113,7 @@ impl Interval {
 
     /// Returns the spans in which a series has kept one interval, each with that interval.
     pub fn runs(samples: &[Sample]) -> Vec<(Range<i64>, Interval)> {
-        let steps = Vec::from_iter(samples.windows(2).map(|it| it[0].time..it[1].time));
+        let steps = Vec::from_iter(samples.array_windows().map(|[from, to]| from.time..to.time));
         let length = |step: &Range<i64>| step.end - step.start;
         let runs = steps.chunk_by(|one, next| Interval(length(one)).is_about(length(next)));
         let run = |steps: &[Range<i64>]| {

@@ -161,7 +161,7 @@ impl Run<'_> {
             if self.report.tally.not_shown.count > 0 {
                 return Ok(());
             }
-            let writes = Some(self.report.tally.writes()).filter(|_| self.job.mode == Mode::Repair);
+            let writes = (self.job.mode == Mode::Repair).then(|| self.report.tally.writes());
             (self.report.tally, self.progress.parts_done) =
                 (writes.unwrap_or_default(), parts_done);
         }

@@ -201,8 +201,8 @@ impl EtcdHost {
         };
         let response =
             connection.send(&[&head, body].concat(), deadline, LEASE_ANSWER_BYTES_MAX)?;
-        self.idle = Some((connection, Instant::now()))
-            .filter(|_| response.persistence == Persistence::KeepAlive);
+        self.idle =
+            (response.persistence == Persistence::KeepAlive).then(|| (connection, Instant::now()));
         EtcdResponse::read(response.status, &response.body)
     }
 }

@@ -490,7 +490,7 @@ impl HoldDirSpace {
     /// Reserves `bytes`, unless the total would exceed `taken_max`. Returns whether it did.
     fn take(&self, bytes: u64, taken_max: u64) -> bool {
         let more = |taken: u64| Some(taken + bytes).filter(|all| *all <= taken_max);
-        self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
+        self.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
     }
 
     fn release_bytes(&self, bytes: u64) {

@@ -112,8 +112,10 @@ impl Retries {
                 throttled.due = now.after(SENDER_LAG_MAX);
             }
         }
-        while self.throttled.front().is_some_and(|it| it.request != request && it.due <= now) {
-            self.retries_after_429 &= self.throttled.pop_front().is_some_and(|it| it.is_repeated);
+        while let Some(overdue) =
+            self.throttled.pop_front_if(|it| it.request != request && it.due <= now)
+        {
+            self.retries_after_429 &= overdue.is_repeated;
         }
         for throttled in self.throttled.iter_mut().filter(|it| it.request == request) {
             (throttled.is_repeated, self.retries_after_429) = (true, true);

@@ -65,7 +65,7 @@ pub struct Stored {
 impl Stored {
     /// Returns the state after `sample` has been stored too.
     pub fn with(self, sample: Stamp) -> Stored {
-        let value_time = self.value_time.max(Some(sample.time()).filter(|_| !sample.is_marker()));
+        let value_time = self.value_time.max((!sample.is_marker()).then_some(sample.time()));
         match self.is_past(sample) {
             true => Stored { value_time, ..self },
             false => Stored { newest: Some(sample), value_time },

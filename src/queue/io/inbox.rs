@@ -71,7 +71,7 @@ impl<T> Inbox<T> {
     /// Adds a message if the inbox has not ended and holds fewer than `length_max`.
     fn put_below(&self, length_max: usize, message: T) -> Result<(), PutError> {
         let count = |state| (state < length_max).then_some(state + 1);
-        match self.state.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count) {
+        match self.state.try_update(Ordering::SeqCst, Ordering::SeqCst, count) {
             Ok(_) => self.line.push(message),
             Err(THREAD_ENDED_BIT..) => return Err(PutError::Ended),
             Err(_) => return Err(PutError::Full),

@@ -89,7 +89,7 @@ fn prepare(flags: &Verify, repair: Option<&Repair>) -> Result<(Job, RemoteServer
         if flags.endpoint_credentials || is_issuer_meant(endpoint, &url, &access.headers) {
             access = access.with_endpoint(&url, endpoint, started.credentials())?;
         }
-        writer = Some(started).filter(|_| job.mode == Mode::Repair);
+        writer = (job.mode == Mode::Repair).then_some(started);
     }
     let login =
         authorization(flags.replica_user.as_deref(), flags.replica_password_file.as_deref())?;

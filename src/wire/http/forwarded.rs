@@ -49,7 +49,7 @@ pub fn is_proxied(headers: &[Header<'_>]) -> bool {
 /// Parses an address with or without a port. IPv6 may have brackets.
 fn address(entry: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(entry).ok()?;
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
+    let bare = text.strip_circumfix('[', ']');
     let bracketed = || bare?.parse().ok().map(IpAddr::V6);
     let ip = || text.parse().ok().or_else(bracketed);
     let with_port: Option<SocketAddr> = text.parse().ok();

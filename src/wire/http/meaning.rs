@@ -93,6 +93,7 @@ const LARGER_THAN_MAX: &str = "larger than max";
 /// The first row that fits decides. An answer may name several errors, so a conflict, which can be
 /// harmless, comes after those that are certain losses.
 #[rustfmt::skip]
+#[expect(clippy::single_range_in_vec_init, reason = "a row has a list of ranges")]
 const WRITES: &[Row] = {
     use {Kept::*, Meaning::*};
     &[
@@ -128,6 +129,7 @@ const WRITES: &[Row] = {
 };
 
 #[rustfmt::skip]
+#[expect(clippy::single_range_in_vec_init, reason = "a row has a list of ranges")]
 const QUERIES: &[Row] = {
     use {Kept::Nothing, Meaning::*};
     &[

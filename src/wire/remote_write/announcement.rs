@@ -180,7 +180,7 @@ impl MessageType {
 fn message(parameter: &[u8]) -> Option<&[u8]> {
     let equals = memchr::memchr(b'=', parameter)?;
     let (name, value) = (parameter[..equals].trim_ascii(), parameter[equals + 1..].trim_ascii());
-    let quoted = value.strip_prefix(b"\"").and_then(|value| value.strip_suffix(b"\""));
+    let quoted = value.strip_circumfix(b"\"", b"\"");
     name.eq_ignore_ascii_case(MESSAGE_PARAMETER).then_some(quoted.unwrap_or(value))
 }
 

@@ -64,7 +64,7 @@ fn are_valid(labels: &[Label<'_>]) -> bool {
         let has_name = !name.is_empty() && (*name != b"__name__" || !value.is_empty());
         has_name && str::from_utf8(name).is_ok() && str::from_utf8(value).is_ok()
     };
-    labels.iter().all(is_valid) && labels.windows(2).all(|pair| pair[0].0 != pair[1].0)
+    labels.iter().all(is_valid) && labels.array_windows().all(|[(name, _), (next, _)]| name != next)
 }
 
 #[cfg(test)]

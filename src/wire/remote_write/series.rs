@@ -81,7 +81,7 @@ impl SeriesHasher {
             scramble(seed, index)
         };
         let mut secret = [0; SECRET_WORDS * 8];
-        secret.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&key().to_le_bytes()));
+        secret.as_chunks_mut().0.fill_with(|| key().to_le_bytes());
         SeriesHasher {
             keys: std::array::from_fn(|_| std::array::from_fn(|_| key())),
             keys_by_length: Box::new(std::array::from_fn(|_| {

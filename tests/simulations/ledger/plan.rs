@@ -674,9 +674,9 @@ impl Plan {
         target.relabelled = plan.senders.iter().map(|_| dice.between(CALM / 2, CALM)).collect();
         let interval = target.intervals[0];
         // No replica fails twice in a row: the promoted source would be away, and have no word.
-        for replica in 0..plan.senders.len() {
+        for (replica, relabelled) in target.relabelled.iter().enumerate() {
             let begin = dice.between(CALM / 2, CALM);
-            if begin.abs_diff(target.relabelled[replica]) > 3 * interval {
+            if begin.abs_diff(*relabelled) > 3 * interval {
                 plan.faults.push((begin..begin + interval, Fault::Blind(replica, 0)));
             }
         }
