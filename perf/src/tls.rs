@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use highlander::tls::crypto_provider;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -77,7 +78,7 @@ pub fn client(certificate: &Path) -> Result<Arc<ClientConfig>, Fault> {
     let mut roots = RootCertStore::empty();
     roots.add(shown).during(certificate.display())?;
     let suites = vec![ring::cipher_suite::TLS13_AES_128_GCM_SHA256];
-    let provider = CryptoProvider { cipher_suites: suites, ..ring::default_provider() };
+    let provider = CryptoProvider { cipher_suites: suites, ..crypto_provider() };
     let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&version::TLS13])
         .during("the load's TLS")?
@@ -126,7 +127,7 @@ mod tests {
         let key = PrivateKeyDer::from_pem_file(&files.both).during("key")?;
 
         let suites = suites.to_vec();
-        let provider = CryptoProvider { cipher_suites: suites, ..ring::default_provider() };
+        let provider = CryptoProvider { cipher_suites: suites, ..crypto_provider() };
         let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .during("server")?

@@ -38,10 +38,10 @@ pub fn read_stats() -> Option<ProcessStats> {
     })
 }
 
-/// Lets the allocator return free memory to the system. mimalloc does that only when one of its pages is freed, which in a
-/// quiet process may be never. A block of this size has a page of its own, and costs nothing while it is not written.
+/// Lets the allocator return memory to the system that has been free for a few seconds. By itself, mimalloc does that only
+/// when one of its pages is freed, which in a quiet process may be never.
 pub fn return_free_memory() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
+    mimalloc::collect(false);
 }
 
 /// Returns the lowest memory limit of this process' control group and those above it.

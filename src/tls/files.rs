@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -17,6 +17,7 @@ use x509_cert::der::{Decode, Encode};
 
 use crate::base::secret::Secret;
 use crate::runtime::named_file;
+use crate::tls::crypto_provider;
 use crate::tls::verify::{InsecureVerifier, TrustedVerifier};
 use crate::tls::versions::TlsVersions;
 
@@ -86,7 +87,7 @@ impl TlsFileFault {
 
 /// Reads all files, or returns everything that is wrong with them.
 pub fn client_config(files: &ClientTlsFiles) -> Result<ClientConfig, Vec<TlsFileFault>> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let verifier = verifier(files, &provider);
     let own = match &files.certificate {
         Some((chain, key)) => read_certified_key(chain, key, &provider).map(Some),
@@ -225,7 +226,7 @@ mod tests {
         )));
         let [own, other] = [own, other].map(|it| {
             let key = Pem::Inline(Secret(it.signing_key.serialize_pem()));
-            read_certified_key(&certificate, &key, &ring::default_provider())
+            read_certified_key(&certificate, &key, &crypto_provider())
                 .err()
                 .map(|it| it[0].problem.clone())
         });

@@ -16,6 +16,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 
 use crate::tls::fault::TlsFault;
@@ -51,6 +52,13 @@ impl ClientTls {
     pub fn session(&self) -> Result<TlsSession, TlsFault> {
         TlsSession::start(&self.config, &self.name)
     }
+}
+
+/// Returns the cryptography of all TLS connections. It has no post-quantum key exchange, for which
+/// rustls would need the much larger C library AWS-LC.
+pub fn crypto_provider() -> CryptoProvider {
+    #[expect(deprecated, reason = "it lacks post-quantum algorithms")]
+    rustls::crypto::ring::default_provider()
 }
 
 /// Parses the name that a certificate must be made out to: a DNS name, or an address with or

@@ -9,9 +9,7 @@ use std::sync::Arc;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use ring::digest;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{
-    CryptoProvider, ring as provider, verify_tls12_signature, verify_tls13_signature,
-};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{
     CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
 };
@@ -19,7 +17,7 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-use crate::tls::ClientTls;
+use crate::tls::{ClientTls, crypto_provider};
 use crate::wire::seal::Seal;
 
 /// Server name by which a client asks for the node certificate.
@@ -42,7 +40,7 @@ pub struct NodeCertificate {
 impl NodeCertificate {
     /// Derives the certificate from the cluster's keys.
     pub fn new(seal: &Seal) -> Result<Arc<NodeCertificate>, String> {
-        let provider = Arc::new(provider::default_provider());
+        let provider = Arc::new(crypto_provider());
         let secrets = seal.derived_secrets(KEY_LABEL);
         let made = secrets.iter().map(|secret| make_certified_key(secret, &provider));
         let made = made.collect::<Result<Vec<_>, _>>()?;

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ResolvesServerCert, WebPkiClientVerifier};
@@ -16,6 +15,7 @@ use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
+use crate::tls::crypto_provider;
 use crate::tls::files::{Pem, TlsFile, TlsFileFault, read_certificates, read_certified_key};
 use crate::tls::node_certificate::{NodeCertificate, ServerCertificates};
 use crate::tls::verify::TrustedClientVerifier;
@@ -77,7 +77,7 @@ pub fn server_tls(
     files: &ServerTlsFiles,
     nodes: Option<&Arc<NodeCertificate>>,
 ) -> Result<ServerTls, Vec<TlsFileFault>> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let verifier = verifier(files, nodes, &provider);
     let (chain, key) = Pem::files((files.certificate.clone(), files.key.clone()));
     let own = read_certified_key(&chain, &key, &provider);
@@ -185,8 +185,7 @@ mod tests {
             client_auth: ClientAuth::Required,
             versions: TlsVersions::default(),
         };
-        let verifier =
-            verifier(&files, None, &Arc::new(ring::default_provider())).expect("a verifier");
+        let verifier = verifier(&files, None, &Arc::new(crypto_provider())).expect("a verifier");
         let admits = |certificate: &rcgen::Certificate| {
             verifier.verify_client_cert(certificate.der(), &[], UnixTime::now()).is_ok()
         };

@@ -1,17 +1,18 @@
 //! A session against rustls' own server, in memory.
 
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::ServerSessionMemoryCache;
 use rustls::{ServerConfig, ServerConnection, SupportedProtocolVersion};
 
 use super::*;
+use crate::tls::crypto_provider;
 use crate::tls::verify::{InsecureVerifier, TrustedVerifier};
 
 /// A server for "storage", and a client that trusts it.
 fn configs(version: &'static SupportedProtocolVersion) -> (Arc<ClientConfig>, Arc<ServerConfig>) {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let made = rcgen::generate_simple_self_signed(vec!["storage".into()]).expect("a good name");
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("a key");
     let chain = vec![made.cert.der().clone()];
@@ -233,7 +234,7 @@ fn a_certificate_that_was_given_itself_may_be_its_own_authority() {
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let key = rcgen::KeyPair::generate().expect("a key");
     let made = params.self_signed(&key).expect("a certificate").der().clone();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let mut roots = rustls::RootCertStore::empty();
     roots.add(made.clone()).expect("a certificate");
     let chains = rustls::client::WebPkiServerVerifier::builder_with_provider(

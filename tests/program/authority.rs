@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use highlander::cli::Cli;
+use highlander::tls::crypto_provider;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
 };
@@ -85,7 +86,7 @@ impl Authority {
 
     /// Settings of an endpoint that shows `signed`.
     pub fn server(&self, signed: &Signed) -> Arc<ServerConfig> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("both versions")
@@ -95,7 +96,7 @@ impl Authority {
 
     /// Settings of an endpoint that also requires a client certificate of this authority.
     pub fn strict_server(&self, signed: &Signed) -> Arc<ServerConfig> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let mut roots = RootCertStore::empty();
         roots.add(self.issuer.der().clone()).expect("a certificate");
         let clients =

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use highlander::tls::crypto_provider;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{Folder, make_fifo, temp_file, until, unused_address};
@@ -310,7 +311,7 @@ fn an_endpoint_without_a_trusted_certificate_is_logged_once() {
     let made = || rcgen::generate_simple_self_signed(vec!["127.0.0.1".into()]).expect("an address");
     let (shown, trusted) = (made(), made());
     let ca_file = temp_file(&trusted.cert.pem());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let key = shown.signing_key.serialize_der();
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
