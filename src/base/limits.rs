@@ -461,6 +461,8 @@ pub const LEASE_REPLIES_MAX: usize = 4 * GROUPS_MAX;
 pub const CONFIG_BYTES_MAX: usize = 1 << 20;
 /// Deepest nesting of the configuration. The known settings go four levels down.
 pub const CONFIG_DEPTH_MAX: usize = 16;
+/// Most values in brackets that begin with an unquoted `|` or `>`. The file is parsed again for each.
+pub const CONFIG_BARE_INDICATORS_MAX: usize = 100;
 /// Most configuration faults that are reported.
 pub const CONFIG_FAULTS_MAX: usize = 1000;
 /// Most endpoints. Each gets every request.

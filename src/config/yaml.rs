@@ -5,11 +5,11 @@
 //! strings, as on the command line, and are parsed where they are used.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
-use crate::base::limits::{CONFIG_BYTES_MAX, CONFIG_DEPTH_MAX};
+use crate::base::limits::{CONFIG_BARE_INDICATORS_MAX, CONFIG_BYTES_MAX, CONFIG_DEPTH_MAX};
 use crate::base::text::decode;
 
 /// A YAML value with its line number. It may be a secret, so there is no `Debug`.
@@ -64,6 +64,9 @@ const NODE_BYTES: usize = 100;
 /// not guessed.
 const NO_TEXT: &str = "is not UTF-8: save the file in this encoding";
 
+/// Stands for a `|` or `>` while the file is parsed: see [`mask_bare_indicators`].
+const INDICATOR_MASK: &str = "x";
+
 /// Reads a file that holds one document.
 pub fn read(bytes: &[u8]) -> Result<YamlNode, YamlFault> {
     if bytes.len() > CONFIG_BYTES_MAX {
@@ -71,10 +74,23 @@ pub fn read(bytes: &[u8]) -> Result<YamlNode, YamlFault> {
         return Err(YamlFault { line: None, what: format!("is longer than {max}KiB") });
     }
     let text = &*text_of(bytes)?;
+    let (masked, indicators) = mask_bare_indicators(text);
     let mut builder = Builder::default();
-    for event in Parser::new_from_str(text) {
+    for event in Parser::new_from_str(&masked) {
         match event {
-            Ok((event, span)) => builder.on_event(event, span)?,
+            Ok((mut event, span)) => {
+                // The span begins at the value's anchor, if it has one.
+                if let Event::Scalar(value, ..) = &mut event
+                    && let Some((_, indicator)) = indicators
+                        .range(span.start.index()..)
+                        .next()
+                        .filter(|(at, _)| **at < span.end.index())
+                    && let Some(rest) = value.strip_prefix(INDICATOR_MASK)
+                {
+                    *value = format!("{indicator}{rest}").into();
+                }
+                builder.on_event(event, span)?;
+            }
             Err(error) => {
                 let (info, line) = (error.info(), error.marker().line().max(1));
                 let with_cause = find_bad_whitespace(text, line)
@@ -91,6 +107,23 @@ pub fn read(bytes: &[u8]) -> Result<YamlNode, YamlFault> {
         }
         Some(root) => Ok(root),
     }
+}
+
+/// Hides from the parser each `|` or `>` that begins a value in brackets, as in `{separator: |}`.
+/// YAML forbids them there, but releases up to 1.2.0 read them, so users' files may have them.
+/// Returns the text to parse, and the hidden characters by their index.
+fn mask_bare_indicators(text: &str) -> (String, BTreeMap<usize, char>) {
+    let (mut masked, mut indicators) = (text.to_owned(), BTreeMap::new());
+    while indicators.len() < CONFIG_BARE_INDICATORS_MAX
+        && let Some(error) = { Parser::new_from_str(&masked).find_map(Result::err) }
+        && error.info().starts_with("unexpected character")
+        && let index = error.marker().index()
+        && let Some((at, indicator @ ('|' | '>'))) = text.char_indices().nth(index)
+    {
+        masked.replace_range(at..=at, INDICATOR_MASK);
+        indicators.insert(index, indicator);
+    }
+    (masked, indicators)
 }
 
 fn fault(line: usize, what: impl ToString) -> YamlFault {
@@ -111,10 +144,16 @@ fn text_of(bytes: &[u8]) -> Result<Cow<'_, str>, YamlFault> {
 
 /// Adds advice to the parser's message, which only says what is wrong.
 fn hint(info: &str) -> &'static str {
-    const HINTS: [(&str, &str); 4] = [
+    const HINTS: [(&str, &str); 7] = [
         (
             "mapping values are not allowed",
             ". Is a space missing behind a ':' on a line before, or is this line indented too far?",
+        ),
+        ("character: `|'", ". Put the value in quotes"),
+        ("character: `>'", ". Put the value in quotes"),
+        (
+            "invalid indentation in quoted scalar",
+            ". Is a quote not closed, or its next line not indented?",
         ),
         ("quoted scalar", ". Is a quote not closed?"),
         ("did not find expected", ". Is this line indented like the ones beside it?"),
@@ -334,6 +373,20 @@ mod tests {
         assert_eq!(shown(&root), expected);
         let after_mark = read("\u{feff}---\na: 1\n...\n".as_bytes());
         assert_eq!(after_mark.map(|root| shown(&root)), Ok("{a@2=1@2 }@2 ".to_owned()));
+    }
+
+    #[test]
+    fn a_value_in_brackets_may_begin_with_a_bar_as_in_earlier_releases() {
+        let text = "é: {separator: |, regex: &r |é|x}\nb: [>1, '|', x, *r]\nc: |-\n  d\n";
+        let expected = "{é@1={separator@1=|@1 regex@1=|é|x@1 }@1 \
+                        b@2=[>1@2 |@2 x@2 |é|x@1 ]@2 c@3=d@3 }@1 ";
+        assert_eq!(read(text.as_bytes()).map(|root| shown(&root)), Ok(expected.to_owned()));
+        let after_others = "# é€\r\né: |\r\n  €é\r\n'é': \"€\" # €\r\nd: [é€ é, x, |, x]\r\n";
+        let root = read(after_others.as_bytes()).map(|root| shown(&root));
+        assert!(root.as_ref().is_ok_and(|it| it.contains("x@5 |@5 x@5 ]")), "{root:?}");
+        assert!(fault_of("a: [|]\nb: [@]\n").starts_with("2: is not YAML: "));
+        let too_many = format!("[{}]", "|, ".repeat(CONFIG_BARE_INDICATORS_MAX + 1));
+        assert!(fault_of(too_many).ends_with("Put the value in quotes"));
     }
 
     #[test]
