@@ -233,11 +233,12 @@ impl Ticker {
         // This call clears an operator's promotion request, if the event above has fulfilled it.
         self.wanted_source(group, now);
         if is_tick {
+            // First, or a ledger could take the failover for a change between two live sources.
+            monitor.publish_lost(group, &self.settings.expiry, now);
             let view = **group.view();
             if monitor.knows_promoted(&view) {
                 self.publish(group, snapshot(view).check_silence(&self.settings.expiry));
             }
-            monitor.publish_lost(group, &self.settings.expiry, now);
         }
     }
 
@@ -307,6 +308,9 @@ impl Ticker {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Barrier;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use super::*;
     use crate::election::source::{GroupName, SourceName, Weight};
     use crate::runtime::log::{Format, Level};
@@ -344,6 +348,35 @@ mod tests {
             monitor.update(&group, &ticker.settings, now.after(hour));
             ticker.elect(&group, &monitor, now.after(hour), true);
             assert!(group.view().promoted.is_none());
+        }
+    }
+
+    #[test]
+    fn no_core_sees_a_silent_source_replaced_and_still_live() {
+        let (ticker, mut monitor) = (ticker(), GroupMonitor::default());
+        let (name, address) = (SourceName::Named((*b"a").into()), ([10, 0, 0, 1], 1).into());
+        let attached = ticker.groups.attach(&GroupName::default(), &name, Weight(0), address);
+        let (group, source) = attached.expect("there is room");
+        let hour = Millis(3_600_000);
+        for now in (0..200).map(|round| hour.times(2 * round + 1)) {
+            source.on_heard(0, now);
+            ticker.publish(&group, Some((Event::Heard(source.heard()), Millis(0))));
+            monitor.update(&group, &ticker.settings, now);
+            monitor.update(&group, &ticker.settings, now.after(hour));
+            let (begin, is_over) = (Barrier::new(2), AtomicBool::new(false));
+            std::thread::scope(|threads| {
+                let core = threads.spawn(|| {
+                    begin.wait();
+                    while group.view().promoted.is_some() && !is_over.load(Ordering::SeqCst) {
+                        std::hint::spin_loop();
+                    }
+                    source.is_live()
+                });
+                begin.wait();
+                ticker.elect(&group, &monitor, now.after(hour), true);
+                is_over.store(true, Ordering::SeqCst);
+                assert!(!core.join().expect("it only reads"));
+            });
         }
     }
 }
