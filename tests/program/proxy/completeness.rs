@@ -245,10 +245,15 @@ fn the_page_of_a_node_leads_to_the_one_that_leads() {
         assert_eq!(ask(it, &request("a", 1, "", &scrape(&["one"], now_ms()))).status, 204);
     }
     let pages = nodes.each_ref().map(|it| it.running.admin_address().expect("one").to_string());
-    let statuses = [0, 1]
-        .map(|own| await_status(&nodes[own], |it| it["cluster"]["pages"][0] == pages[1 - own]));
-    let leader = usize::from(statuses[1]["groups"][0]["lead"] == "us");
-    assert_eq!(statuses[1 - leader]["groups"][0]["leader_page"], pages[leader]);
+    // A node may know the other's page before it has heard who leads.
+    until("the other node's page leads to the leader's", || {
+        let groups = [0, 1].map(|own| {
+            let knows_page = |it: &Value| it["cluster"]["pages"][0] == pages[1 - own];
+            await_status(&nodes[own], knows_page)["groups"][0].take()
+        });
+        let leader = groups.iter().position(|it| it["lead"] == "us");
+        leader.is_some_and(|leader| groups[1 - leader]["leader_page"] == pages[leader])
+    });
 }
 
 #[test]
