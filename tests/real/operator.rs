@@ -6,7 +6,6 @@ use std::time::Duration;
 use crate::ingress::Ingress;
 use crate::pair::SETTLED_SCRAPES;
 use crate::prometheus::{Batches, Prometheus, SCRAPE_MS, Setup};
-use crate::series::Series;
 use crate::stage::{SERIES, Stage};
 use crate::storage::Kind;
 use crate::target::{Target, now_ms};
@@ -27,20 +26,6 @@ fn await_seats(stage: &Stage, count: usize) {
     });
 }
 
-/// Recognises the limit of a balancer that names no clients: a new replica's requests before its
-/// first `up` can keep their label. Returns the time from which the first replica has lost it.
-fn unlabelled_from_ms(labelled: &Series, settled_ms: i64) -> i64 {
-    let mut from_ms = 0;
-    for (labels, samples) in labelled.iter() {
-        let is_first_round = samples.len() <= 1 && samples.iter().all(|it| it.at_ms < settled_ms);
-        assert!(is_first_round, "{labels} keeps its replica label: {samples:?}");
-        if let Some(sample) = samples.first().filter(|_| labels.contains("-a\"")) {
-            from_ms = from_ms.max(sample.at_ms + SCRAPE_MS / 2);
-        }
-    }
-    from_ms
-}
-
 #[test]
 fn of_two_shards_with_two_replicas_and_one_url_nothing_is_missing_whoever_dies_or_is_upgraded() {
     let flags = ["--replica-labels", "prometheus_replica", "--health-expiry", "4s"];
@@ -56,7 +41,6 @@ fn of_two_shards_with_two_replicas_and_one_url_nothing_is_missing_whoever_dies_o
     let ((third, _), (fourth, _)) = (start(3, one, &[1]), start(4, &two, &[2]));
     await_seats(&stage, 2);
     two.await_scrapes(4, SETTLED_SCRAPES);
-    let settled_ms = now_ms();
     let start_again = |number: usize, target: &Target| {
         Prometheus::start(&stage.dir, &setups[number - 1], target, &[stage.write_address()])
     };
@@ -80,18 +64,18 @@ fn of_two_shards_with_two_replicas_and_one_url_nothing_is_missing_whoever_dies_o
     }
     let to_ms = now_ms();
     for (target, from_ms, replicas) in [(one, first_ms, [1, 3, 1]), (&two, second_ms, [2, 4, 2])] {
+        let expected = Expected {
+            series: SERIES + ADDED.len(),
+            replicas: Replicas::Exactly(&replicas),
+            scrapes: target.scrapes(),
+            scrape_ms: SCRAPE_MS,
+            from_ms,
+            to_ms,
+        };
         let look = || {
-            let mut stored = stage.storage.samples().of_target(target.port());
-            let labelled = stored.take_with_label("prometheus_replica");
-            let expected = Expected {
-                series: SERIES + ADDED.len(),
-                replicas: Replicas::Exactly(&replicas),
-                scrapes: target.scrapes(),
-                scrape_ms: SCRAPE_MS,
-                from_ms: from_ms.max(unlabelled_from_ms(&labelled, settled_ms)),
-                to_ms,
-            };
-            Verdict::of(&stored, &expected)
+            let stored = stage.storage.samples();
+            assert!(stored.iter().all(|(labels, _)| !labels.contains("prometheus_replica")));
+            Verdict::of(&stored.of_target(target.port()), &expected)
         };
         let arrival_max = Batches::EachScrape.arrival_max();
         let verdict = arrived(arrival_max, look, |verdict| verdict.missing() > 0);

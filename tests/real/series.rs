@@ -72,12 +72,6 @@ impl Series {
         Series(of_target.map(|(labels, samples)| (labels.clone(), samples.clone())).collect())
     }
 
-    /// Splits off the series that have a label of this name.
-    pub fn take_with_label(&mut self, name: &str) -> Series {
-        let label = format!("{name}=");
-        Series(self.0.extract_if(.., |labels, _| labels.contains(&label)).collect())
-    }
-
     /// Counts two samples of one time and value once, and returns the number of repeats. A sender
     /// without an answer may repeat samples that have arrived: that is no fault.
     pub fn once(mut self) -> (Series, usize) {
