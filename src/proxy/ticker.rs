@@ -233,7 +233,8 @@ impl Ticker {
         // This call clears an operator's promotion request, if the event above has fulfilled it.
         self.wanted_source(group, now);
         if is_tick {
-            // First, or a ledger could take the failover for a change between two live sources.
+            // This comes before the failover, or a ledger could see a change between two live sources,
+            // and would not count the scrapes that the successor saves.
             monitor.publish_lost(group, &self.settings.expiry, now);
             let view = **group.view();
             if monitor.knows_promoted(&view) {
@@ -313,6 +314,7 @@ mod tests {
 
     use super::*;
     use crate::election::source::{GroupName, SourceName, Weight};
+    use crate::election::source_state::SourceState;
     use crate::runtime::log::{Format, Level};
 
     fn ticker() -> Ticker {
@@ -330,12 +332,16 @@ mod tests {
         }
     }
 
+    fn attach_source(ticker: &Ticker) -> (Arc<GroupState>, Arc<SourceState>) {
+        let (name, address) = (SourceName::Named((*b"a").into()), ([10, 0, 0, 1], 1).into());
+        let attached = ticker.groups.attach(&GroupName::default(), &name, Weight(0), address);
+        attached.expect("there is room")
+    }
+
     #[test]
     fn a_source_that_is_promoted_during_a_tick_is_not_lost_in_it() {
         let (ticker, mut monitor) = (ticker(), GroupMonitor::default());
-        let (name, address) = (SourceName::Named((*b"a").into()), ([10, 0, 0, 1], 1).into());
-        let attached = ticker.groups.attach(&GroupName::default(), &name, Weight(0), address);
-        let (group, source) = attached.expect("there is room");
+        let (group, source) = attach_source(&ticker);
         let hour = Millis(3_600_000);
         // The source is new at first, and then returns from a silence.
         for now in [hour, hour.times(3)] {
@@ -354,9 +360,7 @@ mod tests {
     #[test]
     fn no_core_sees_a_silent_source_replaced_and_still_live() {
         let (ticker, mut monitor) = (ticker(), GroupMonitor::default());
-        let (name, address) = (SourceName::Named((*b"a").into()), ([10, 0, 0, 1], 1).into());
-        let attached = ticker.groups.attach(&GroupName::default(), &name, Weight(0), address);
-        let (group, source) = attached.expect("there is room");
+        let (group, source) = attach_source(&ticker);
         let hour = Millis(3_600_000);
         for now in (0..200).map(|round| hour.times(2 * round + 1)) {
             source.on_heard(0, now);
