@@ -77,6 +77,8 @@ pub enum TenantNames {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Forwarding {
     ByHeaders,
+    /// The peer's PROXY header has named the connection's only client, which may be a proxy too.
+    AfterProxyHeader,
     /// The peer's PROXY header has named no client.
     Declined,
 }
@@ -222,7 +224,10 @@ impl Connection {
     /// Records a trusted proxy's PROXY header.
     pub fn on_proxy_header(&mut self, client: Option<SocketAddr>) {
         match client {
-            Some(client) => self.peer = SocketAddr::new(client.ip().to_canonical(), client.port()),
+            Some(client) => {
+                self.peer = SocketAddr::new(client.ip().to_canonical(), client.port());
+                self.forwarding = Forwarding::AfterProxyHeader;
+            }
             None => self.forwarding = Forwarding::Declined,
         }
     }
@@ -335,10 +340,7 @@ impl Connection {
         };
         self.replica_of_up.take_if(|_| !is_same_client);
         let is_next_sender = at_same_address.is_some() && !is_same_client;
-        if claim.hop == Hop::FromSource
-            && !self.is_trusted_proxy()
-            && forwarded::is_proxied(head.headers)
-        {
+        if claim.hop == Hop::FromSource && self.is_untrusted_balancer(head) {
             self.pooling = Pooling::Declared;
         }
         if let Some(before) = before.filter(|_| !is_named_by_head) {
@@ -567,7 +569,15 @@ impl Connection {
     }
 
     fn is_trusted_proxy(&self) -> bool {
-        self.forwarding == Forwarding::ByHeaders && self.rules.trusts(self.peer.ip())
+        self.forwarding != Forwarding::Declined && self.rules.trusts(self.peer.ip())
+    }
+
+    /// Returns whether a head has passed a proxy that may share the connection among unnamed clients.
+    fn is_untrusted_balancer(&self, head: &Head<'_>) -> bool {
+        // A proxy that has sent a PROXY header changes the case too, but shares no connection.
+        let is_lower_cased = self.forwarding != Forwarding::AfterProxyHeader
+            && forwarded::is_lower_cased(head.headers);
+        !self.is_trusted_proxy() && (is_lower_cased || forwarded::is_proxied(head.headers))
     }
 
     /// Returns the client that trusted proxies name in their headers. It may differ for each

@@ -13,6 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use httparse::Header;
 
 use crate::base::limits::FORWARDED_HOPS_MAX;
+use crate::wire::http::user_agent;
 
 /// Finds the client of a request that has arrived from the trusted proxy `hop`: the last address in
 /// `headers` that is not trusted, or the first one if all are. An unreadable entry ends the search,
@@ -44,6 +45,12 @@ pub fn is_proxied(headers: &[Header<'_>]) -> bool {
     const MARKS: [&str; 5] =
         ["x-forwarded-for", "x-forwarded-proto", "x-real-ip", "forwarded", "via"];
     headers.iter().any(|header| MARKS.iter().any(|it| header.name.eq_ignore_ascii_case(it)))
+}
+
+/// Returns whether an HTTP proxy has put Prometheus' header names into lower case. That is the only
+/// mark that haproxy leaves by default.
+pub fn is_lower_cased(headers: &[Header<'_>]) -> bool {
+    user_agent::is_prometheus(headers) && headers.iter().any(|it| it.name == "user-agent")
 }
 
 /// Parses an address with or without a port. IPv6 may have brackets.

@@ -415,6 +415,34 @@ fn an_exporters_own_replica_label_stays_and_names_no_source() {
 }
 
 #[test]
+fn a_new_value_without_up_is_a_replicas_only_where_a_balancer_may_share_the_connection() {
+    // The last two are as haproxy 2.6 passes on Prometheus' requests, with and without `send-proxy`.
+    for (opening, headers, is_replica) in [
+        ("", "User-Agent: Prometheus/3.5.0\r\n", false),
+        ("", "User-Agent: Prometheus/3.5.0\r\nX-Forwarded-For: 10.0.0.1\r\n", true),
+        ("", "user-agent: Prometheus/3.5.0\r\n", true),
+        ("PROXY TCP4 10.0.0.1 10.0.0.2 1 2\r\n", "user-agent: Prometheus/3.5.0\r\n", false),
+    ] {
+        let endpoint = Endpoint::storage();
+        let proxy = Proxy::run(Proxy::config("auto", endpoint.address, |cli| {
+            cli.replica_labels = vec!["prometheus_replica".into()];
+            cli.trusted_proxies.extend((!opening.is_empty()).then(|| "127.0.0.1".into()));
+            cli.admin = Some("127.0.0.1:0".into());
+        }));
+        let (mut connection, at) = (proxy.connect(), now_ms());
+        for (opening, series) in [(opening, ("up", "k8s-0")), ("", ("lag", "new"))] {
+            let request = write_series(&[series], at);
+            let (line, rest) = request.split_at(find(&request, b"Host:").expect("a header"));
+            let request = [opening.as_bytes(), line, headers.as_bytes(), rest].concat();
+            assert_eq!(connection.ask(&request).status, 204);
+        }
+        assert_eq!(source_count(&proxy), 1 + usize::from(is_replica), "{opening}{headers}");
+        let is_labelled = || times_of(&endpoint, "lag", "new") == [at];
+        until("only an exporter's label is stored", || is_labelled() != is_replica);
+    }
+}
+
+#[test]
 fn series_that_a_pair_federates_keep_their_origins_label_and_are_stored_once() {
     let endpoint = Endpoint::storage();
     let proxy = Proxy::run(config("auto", &endpoint));
