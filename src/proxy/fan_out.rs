@@ -25,7 +25,7 @@ use crate::runtime::metrics::Counter;
 use crate::upstream::conflicts::Retrier;
 use crate::upstream::conn::{EndpointId, UpstreamConn};
 use crate::upstream::delivery::{Delivery, RequestFormats};
-use crate::upstream::endpoint::{Recipient, SendContext, WaitingPlace};
+use crate::upstream::endpoint::{Ending, Recipient, SendContext, WaitingPlace};
 use crate::upstream::exchange::SendError;
 use crate::upstream::outcome::{Outcome, Response, Severity, whole_seconds};
 use crate::wire::http::answer::AnswerHead;
@@ -250,8 +250,9 @@ pub fn settle(
     (retry_owner, direct_endpoints): (RetryOwner, usize),
 ) -> Delivery {
     let mut delivery = delivery.with_history(request, Retrier::Sender, to);
+    let ending = if delivery.is_answered() { Ending::Answered } else { Ending::Unsent };
     if delivery.outcome.is_acknowledged() {
-        to.on_ended(request);
+        to.on_ended(request, ending);
         return delivery;
     }
     if let RetryOwner::Ledger(Some(scraped_at)) = retry_owner
@@ -273,7 +274,7 @@ pub fn settle(
     }
     match is_kept {
         true => to.on_failed(request, WaitingPlace::Source, message, outcome.retry_after()),
-        false => to.on_ended(request),
+        false => to.on_ended(request, ending),
     }
     delivery
 }

@@ -22,7 +22,7 @@ use crate::proxy::journaling::{self, record_sending};
 use crate::proxy::queueing::{Appender, Queueing};
 use crate::runtime::metrics::Counter;
 use crate::runtime::planted_panic::panic_if_planted;
-use crate::upstream::endpoint::{Endpoint, Recipient, WaitingPlace};
+use crate::upstream::endpoint::{Ending, Endpoint, Recipient, WaitingPlace};
 use crate::upstream::outcome::{LimitKind, Outcome};
 use crate::upstream::redelivery::{FailedAttempt, Redelivery, UndeliverableReason};
 use crate::wire::http::reply::Refusal;
@@ -297,7 +297,8 @@ async fn send_to_one(
             return Replayed { filtered, ..Replayed::of(outcome) };
         }
     };
-    to.on_ended(request);
+    let is_answered = losses.is_answered || is_denied;
+    to.on_ended(request, if is_answered { Ending::Answered } else { Ending::Unsent });
     let Endpoint { name, history, .. } = to.endpoint();
     if let Some(rejection) =
         losses.rejection.as_ref().filter(|_| history.rejection_log_limit.allows(now))

@@ -234,6 +234,11 @@ impl Delivery {
         self.answer().map(|it| it.status)
     }
 
+    /// Returns whether the endpoint itself has responded. The 2xx for a changed request is not kept.
+    pub fn is_answered(&self) -> bool {
+        self.response.is_some() || self.outcome == Outcome::StoredChanged
+    }
+
     /// Returns the HTTP status of the endpoint's response, if there is one.
     pub fn code(&self) -> Option<u16> {
         self.response.as_ref().map(|(_, answer)| answer.status)

@@ -213,6 +213,14 @@ pub struct WaitingRequests {
     answered_at: AtomicU64,
 }
 
+/// Why a request needs no retry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    Answered,
+    /// Nothing was sent, as when a filter has left no series. That says nothing about the endpoint.
+    Unsent,
+}
+
 /// A request that has failed at an endpoint, remembered for the status until a retry gets a final
 /// response.
 #[derive(Debug)]
@@ -242,8 +250,9 @@ impl WaitingRequests {
             let before =
                 all.iter().position(|it| it.digest == digest).map(|it| all.swap_remove(it));
             let since = before.as_ref().map_or(waiting.since, |it| it.waiting.since);
-            // A sender doubles its backoff.
-            let backoff = before.map_or(Millis(0), |it| now.since(it.noted_at).times(2));
+            // A sender doubles its backoff, which is the time between the attempts.
+            let began = if waiting.has_timed_out() { now.since(timeout) } else { now };
+            let backoff = before.map_or(Millis(0), |it| began.since(it.noted_at).times(2));
             let retry_due = now.after(retry_after.max(backoff).after(Millis(1000)).max(QUIET));
             if all.len() < WAITING_REQUESTS_MAX {
                 let (failed_at, waiting) = (waiting.since, Waiting { since, ..waiting.clone() });
@@ -265,16 +274,22 @@ impl WaitingRequests {
         self.answered_at.load(Ordering::Relaxed) > time.0
     }
 
-    /// Removes a request that has had its final response. `digest` is only called if some request
-    /// is waiting.
+    /// Removes a request that needs no retry. `digest` is only called if some request is waiting.
     #[inline]
-    pub fn on_ended(&self, digest: impl FnOnce() -> u128, now: impl FnOnce() -> Millis) {
+    pub fn on_ended(
+        &self,
+        ending: Ending,
+        digest: impl FnOnce() -> u128,
+        now: impl FnOnce() -> Millis,
+    ) {
         let all = self.all.load();
         if all.is_empty() {
             return;
         }
         let (digest, now) = (digest(), now());
-        self.answered_at.store(now.0, Ordering::Relaxed);
+        if ending == Ending::Answered {
+            self.answered_at.store(now.0, Ordering::Relaxed);
+        }
         let stays = |it: &Arc<FailedRequest>| it.digest != digest && now < it.forgotten_at;
         if !all.iter().all(stays) {
             self.all.update(|all| all.retain(stays));
@@ -478,8 +493,12 @@ impl<'r> Recipient<'r> {
 
     /// Records for the status that a request no longer awaits a retry.
     #[inline]
-    pub fn on_ended(self, request: &WriteRequest) {
-        self.endpoint().history.waiting.on_ended(|| request.digest(), || self.context.now());
+    pub fn on_ended(self, request: &WriteRequest, ending: Ending) {
+        self.endpoint().history.waiting.on_ended(
+            ending,
+            || request.digest(),
+            || self.context.now(),
+        );
     }
 }
 
@@ -488,6 +507,7 @@ mod tests {
 
     use super::*;
     use crate::runtime::log::{Format, Level};
+    use crate::upstream::waiting::READ_TIMEOUT;
 
     #[test]
     fn an_endpoint_is_found_by_its_number_and_its_place_is_the_one_of_the_configuration() {
@@ -572,10 +592,26 @@ mod tests {
         };
         [(1, 100), (2, 200), (1, 300)].into_iter().for_each(|(digest, now)| fail(digest, now));
         assert_eq!(shown(300), [(2, 100)]);
-        all.on_ended(|| 1, || Millis(400));
+        all.on_ended(Ending::Answered, || 1, || Millis(400));
         assert_eq!(shown(400), [(1, 200)]);
         assert_eq!(shown(200 + QUIET.0), [], "the endpoint is back, and nobody has retried it");
         fail(3, 20_000);
         assert_eq!([19_999, 20_000].map(|it| shown(it + ERROR_SHOWN_FOR.0).len()), [1, 0]);
+    }
+
+    #[test]
+    fn a_request_that_has_timed_out_is_shown_until_shortly_after_the_endpoint_answers_another() {
+        let (all, timeout) = (WaitingRequests::default(), Millis(30_000));
+        for now in [30_000, 60_100] {
+            let (place, source, since) = (WaitingPlace::Hold, SourceKey(1), UnixMillis(now));
+            let message = format!("{READ_TIMEOUT} tcp");
+            let waiting = Waiting { place, source, requests: 1, since, message };
+            all.on_failed(1, waiting, [Millis(0), timeout], Millis(now as u64));
+        }
+        let is_shown = || !all.by_source(|_| None, Millis(60_100).after(QUIET)).is_empty();
+        all.on_ended(Ending::Unsent, || 2, || Millis(61_000));
+        assert!(is_shown() && !all.is_answered_since(Millis(60_100)));
+        all.on_ended(Ending::Answered, || 3, || Millis(62_000));
+        assert!(!is_shown());
     }
 }

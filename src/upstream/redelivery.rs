@@ -102,7 +102,7 @@ impl Redelivery {
             self.losses.invalid_samples += delivery.invalid_samples;
             let (mut failed, status) = (None, delivery.status());
             let rejection = || UndeliverableReason::ByEndpoint(delivery.message());
-            let outcome = delivery.outcome;
+            let (outcome, is_answered) = (delivery.outcome, delivery.is_answered());
             let halves = self.may_be_too_large(&delivery).then(|| self.halves(&piece, bytes_max));
             match (halves.flatten(), delivery.error) {
                 _ if outcome.is_acknowledged() => self.unsplittable_count = 0,
@@ -127,8 +127,7 @@ impl Redelivery {
                     self.pieces.push(piece);
                 }
             }
-            self.losses.is_answered |=
-                failed.is_none() && (status.is_some() || outcome == Outcome::StoredChanged);
+            self.losses.is_answered |= failed.is_none() && is_answered;
             if let Some((conn, answer)) = delivery.response {
                 // Read a success's body to its end, so that the connection can be reused. An
                 // error's body was already awaited for its message.

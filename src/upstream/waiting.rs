@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use crate::base::source_key::SourceKey;
 use crate::base::time::UnixMillis;
 
+/// Begins the message of a request that was sent whole, and has had no response.
+pub const READ_TIMEOUT: &str = "does not answer in time: read";
+
 /// Requests of one source that an endpoint has not accepted, and that wait in one place for a
 /// retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +33,13 @@ pub enum WaitingPlace {
     Queue,
     /// The endpoint denies the source, whose requests were moved out of the queue's way.
     SetAside,
+}
+
+impl Waiting {
+    /// Returns whether the last attempt has taken the endpoint's whole timeout.
+    pub fn has_timed_out(&self) -> bool {
+        self.message.starts_with(READ_TIMEOUT)
+    }
 }
 
 /// Adds up the requests of each source and place.

@@ -17,7 +17,7 @@ use crate::runtime::body_budget::BudgetShare;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::delivery::Delivery;
-use crate::upstream::endpoint::{Endpoint, Recipient};
+use crate::upstream::endpoint::{Ending, Endpoint, Recipient};
 use crate::upstream::exchange::{
     OutgoingRequest, SendError, SendResult, error_message, write_answer,
 };
@@ -171,7 +171,11 @@ impl SourceConn {
             Ok((upstream, answer))
                 if !Delivery::is_unfinished(protocol, to, &upstream, &answer) =>
             {
-                to.history.waiting.on_ended(|| digest_of(lent.outgoing.body()), || core.now());
+                to.history.waiting.on_ended(
+                    Ending::Answered,
+                    || digest_of(lent.outgoing.body()),
+                    || core.now(),
+                );
                 self.take_back(lent);
                 return self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await;
             }

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use highlander::base::time::Millis;
 use highlander::wire::remote_write::protocol::Protocol;
 
 use crate::proxy::admin::{admin, get, text, value};
@@ -71,8 +72,14 @@ fn dropped_series_are_acknowledged_in_an_outage_and_never_count_as_lost() {
     let mut push = |names: &[&str]| client.ask(&request("a", 1, "", &scrape(names, at))).status;
     status.store(503, Ordering::Relaxed);
     assert_eq!(([push(&["work", "x"]), push(&["other"])], storage.requests()), ([503, 204], 1));
+    let has_answered = || {
+        let upstreams = rig.proxy.running.admin_state.upstreams.load();
+        upstreams.endpoints.iter().any(|it| it.history.waiting.is_answered_since(Millis(0)))
+    };
+    assert!(!has_answered(), "an unsent request does not end the outage");
     status.store(400, Ordering::Relaxed);
     assert_eq!([push(&["other"]), push(&["work", "x"])], [204, 400]);
+    assert!(has_answered());
     assert_eq!(rig.status()["losses"][0]["samples"], 1);
 }
 
