@@ -24,13 +24,12 @@ use crate::ledger::reports::silent_seats::SilentSeat;
 use crate::ledger::reports::status::LedgerStatus;
 use crate::ledger::reports::survey::{ProblemTarget, SourceSurvey, TargetCount, TargetProblem};
 use crate::ledger::state::flow::{EndpointHealth, Hindrance, PromotedFlow};
-use crate::upstream::waiting::{Waiting, WaitingPlace};
+use crate::upstream::waiting::{READ_TIMEOUT, Waiting, WaitingPlace};
 use crate::wire::http::reply::Refusal;
 
 const NOW: u64 = 600;
 const A: SourceId = SourceId(1);
 const B: SourceId = SourceId(2);
-const TIMEOUT: &str = "does not answer in time: read";
 
 fn second(second: u64) -> Millis {
     Millis(1000 * second)
@@ -218,6 +217,7 @@ const SITUATIONS: &[Situation] = &[
     }, "storage 's' is failing", &[]),
     ("an outage, and a replica that dies in it", |it| { it.outage(); it.lose_standby(NOW - 40) },
         "storage 's' is failing (and 1 more problem)", &["there is no standby"]),
+    ("a storage hangs", |it| it.wait(WaitingPlace::Source, NOW, READ_TIMEOUT), "storage 's' is down", &["retrying since 570"]),
     ("two storages are down", |it| {
         it.outage();
         it.storages.push(Storage { name: "t".into(), ..it.storages[0].clone() });
@@ -411,7 +411,7 @@ fn a_denial_stays_one_incident_while_requests_are_set_aside_and_ends_with_them()
 
 #[test]
 fn a_hanging_storage_is_down_since_its_first_silence_even_if_that_met_the_former_leader() {
-    let hang = |it: &mut Snapshot| it.wait(WaitingPlace::Hold, NOW, TIMEOUT);
+    let hang = |it: &mut Snapshot| it.wait(WaitingPlace::Hold, NOW, READ_TIMEOUT);
     assert_eq!(spans(|it, _| hang(it)), [(-30, None)]);
     for (died, start) in [(NOW - 35, -110), (NOW - 100, -30)] {
         let mut snapshot = healthy(NOW);
@@ -424,6 +424,23 @@ fn a_hanging_storage_is_down_since_its_first_silence_even_if_that_met_the_former
         snapshot.cluster.inherited_outages.push(outage);
         assert_eq!(findings(&snapshot)[0].since, Some(unix(NOW.saturating_add_signed(start))));
     }
+}
+
+#[test]
+fn an_outage_outlasts_its_leader_until_the_successor_has_an_answer_or_is_overdue() {
+    let spans_with = |then: fn(&mut Snapshot)| {
+        spans(|it, passed| {
+            let (storage, start, node_left_at) = ("s".into(), unix(NOW - 50), unix(NOW));
+            it.cluster.inherited_outages.push(InheritedOutage { storage, start, node_left_at });
+            if passed >= 30 {
+                then(it);
+            }
+        })
+    };
+    assert_eq!(spans_with(|it| it.wait(WaitingPlace::Hold, NOW + 30, READ_TIMEOUT)), [(-50, None)]);
+    assert_eq!(spans_with(|it| it.storages[0].accepted_at = it.time.now), [(-50, Some(29))]);
+    assert_eq!(spans_with(|it| it.seat().role = NodeRole::Mirror), [(-50, Some(29))]);
+    assert_eq!(spans_with(|_| {}), [(-50, Some(59))]);
 }
 
 #[test]

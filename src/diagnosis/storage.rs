@@ -7,14 +7,14 @@
 use crate::base::limits::{QUEUE_BEHIND_AFTER, REFUSALS_REPORTED_AFTER, SENDER_RETRIES_WITHIN};
 use crate::base::text::{counted, shell_word};
 use crate::base::time::{Millis, UnixMillis};
-use crate::diagnosis::snapshot::{ListedLoss, Queue, Snapshot, Storage, Time, WaitingSender};
+use crate::diagnosis::snapshot::{ListedLoss, Queue, Seat, Snapshot, Storage, Time, WaitingSender};
 use crate::diagnosis::words::describe_group;
 use crate::election::source::GroupName;
 use crate::incidents::finding::Finding;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss::LossCause;
 use crate::incidents::tracker::QUIET;
-use crate::upstream::waiting::{Waiting, WaitingPlace};
+use crate::upstream::waiting::{READ_TIMEOUT, Waiting, WaitingPlace};
 use crate::wire::http::meaning::{Meaning, WriteAnswer, WriteStatus, split_message};
 
 /// The problem of whatever a failing storage can cause, until `causes.rs` knows that storage.
@@ -24,8 +24,6 @@ const OUTAGE: &str = "outage";
 const STALLED_AFTER: Millis = Millis(60_000);
 /// A finding names so many of the senders that wait. The JSON of the endpoint has all.
 const WAITING_NAMED_MAX: usize = 2;
-/// The message of a request that was sent whole, and has had no response.
-const READ_TIMEOUT: &str = "does not answer in time: read";
 
 /// The class of an endpoint's error.
 #[derive(Clone, Copy, Debug)]
@@ -197,14 +195,15 @@ fn outage(
     let last = storage.last_error.as_deref();
     waiting.sort_by_key(|it| it.waiting.since);
     let Some(oldest) = waiting.first().map(|it| &it.waiting) else {
-        return last.map(|it| error(storage, &it.1).happened(time.unix_at(it.0)));
+        let last = last.map(|it| error(storage, &it.1).happened(time.unix_at(it.0)));
+        return inherited_outage(storage, snapshot).or(last);
     };
     let since = start_of(oldest, storage, snapshot);
     let mut found = Finding { since: Some(since), ..error(storage, &oldest.message) };
     let is_other = |it: &&(Millis, String)| it.1 != oldest.message && time.now.since(it.0) < QUIET;
     found.text.extend(last.filter(is_other).map(|it| format!(". It also {}", it.1)));
     for one in waiting.iter().take(WAITING_NAMED_MAX) {
-        found.text += &format!(". {}", sentence(one, time));
+        found.text += &format!(". {}", sentence(one, storage, time));
     }
     // One replica may wait in two places, so the others need not be other replicas.
     if waiting.len() > WAITING_NAMED_MAX {
@@ -228,11 +227,36 @@ fn outage(
     Some(found)
 }
 
-/// Returns since when the oldest waiting request has been failing. A timeout shows only at its end, and
-/// a node that has taken over finds an outage that the former leader had reported.
+/// Continues the outage that a node had reported when it left, until its successor knows better. The
+/// first request to a hanging storage takes a whole timeout.
+fn inherited_outage(storage: &Storage, snapshot: &Snapshot) -> Option<Finding> {
+    let Snapshot { time, cluster, seats, .. } = snapshot;
+    let errors = [&storage.last_error, &storage.last_rejection].into_iter().flatten();
+    let known_at = errors.map(|it| it.0).fold(storage.accepted_at, Millis::max);
+    let outage = cluster.inherited_outages.iter().rfind(|it| {
+        it.storage == storage.name
+            && (known_at == Millis(0) || time.unix_at(known_at) < it.start)
+            && time.unix_now < it.node_left_at.after(storage.timeout).after(SENDER_RETRIES_WITHIN)
+            && seats.iter().any(Seat::is_led)
+    })?;
+    let message =
+        "does not answer, according to a node that has left. This node has had no answer yet";
+    let mut found = Finding { since: Some(outage.start), ..error(storage, message) };
+    if time.unix_now >= outage.start.after(STALLED_AFTER) {
+        found.severity = Severity::Missing;
+    }
+    Some(found)
+}
+
+/// Returns when a request's first failed attempt began. A timeout shows only at its end.
+fn first_attempt(waiting: &Waiting, storage: &Storage) -> UnixMillis {
+    if waiting.has_timed_out() { waiting.since.before(storage.timeout) } else { waiting.since }
+}
+
+/// Returns since when the oldest waiting request has been failing. A node that has taken over finds
+/// an outage that the former leader had reported.
 fn start_of(oldest: &Waiting, storage: &Storage, snapshot: &Snapshot) -> UnixMillis {
-    let is_timeout = oldest.message.starts_with(READ_TIMEOUT);
-    let since = if is_timeout { oldest.since.before(storage.timeout) } else { oldest.since };
+    let since = first_attempt(oldest, storage);
     let reported = snapshot.cluster.inherited_outages.iter().filter(|it| {
         it.storage == storage.name
             && Cause::of(&oldest.message).name() == OUTAGE
@@ -242,12 +266,17 @@ fn start_of(oldest: &Waiting, storage: &Storage, snapshot: &Snapshot) -> UnixMil
 }
 
 /// Says in one sentence whose requests wait, where, and since when.
-fn sentence(WaitingSender { waiting, names }: &WaitingSender, time: Time) -> String {
+fn sentence(
+    WaitingSender { waiting, names }: &WaitingSender,
+    storage: &Storage,
+    time: Time,
+) -> String {
     let sender = match names {
         Some((group, name)) => format!("'{}' in {}", name.escape_debug(), describe_group(group)),
         None => format!("{} (not seen since the start)", waiting.source),
     };
-    let (requests, since) = (counted(waiting.requests, "request"), time.local(waiting.since));
+    let requests = counted(waiting.requests, "request");
+    let since = time.local(first_attempt(waiting, storage));
     match waiting.place {
         WaitingPlace::Source => format!("Replica {sender} has been retrying since {since}"),
         WaitingPlace::Hold => {
@@ -277,7 +306,7 @@ fn skip_command(storage: &Storage) -> String {
 fn set_aside(storage: &Storage, sender: &WaitingSender, time: Time) -> Finding {
     let Waiting { message, since, .. } = &sender.waiting;
     let mut found = error(storage, message).aspect(sender.key());
-    found.text += &format!(". {}", sentence(sender, time));
+    found.text += &format!(". {}", sentence(sender, storage, time));
     found.remedy += " The requests are then sent. To drop them instead, run:";
     let command = format!("{} --source {} --all", skip_command(storage), sender.key());
     let is_stalled = time.unix_now >= since.after(STALLED_AFTER);
