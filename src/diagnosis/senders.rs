@@ -31,8 +31,12 @@ pub fn faults(Snapshot { seats, lost_groups, time, .. }: &Snapshot) -> Vec<Findi
         }
         own.extend(replicas::mismatches(seat));
         for doubt in seat.doubts.iter().filter(|it| it.is_fault()) {
-            let aspect = if matches!(doubt, Doubt::Kept { .. }) { "kept" } else { "unattributed" };
-            own.push(Kind::OddReplica.found(doubt.text()).aspect(aspect).remedy(""));
+            let (aspect, predicate) = match doubt {
+                Doubt::Kept { .. } => ("kept", "are keeping their replica label"),
+                _ => ("unattributed", "are sharing an address"),
+            };
+            let found = Kind::OddReplica.found(doubt.text()).aspect(aspect).remedy("");
+            own.push(Finding { predicate, ..found });
         }
         all.extend(own.into_iter().map(|it| it.in_group(Some(seat.name.labels()))));
         let shards = seat.ledger.silent_seats.iter().filter(|_| seat.parent.is_none());

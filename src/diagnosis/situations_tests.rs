@@ -14,7 +14,7 @@ use crate::election::group_view::{Cause, NodeRole};
 use crate::election::lost_standby::LostStandby;
 use crate::election::replica_notes::ReplicaNote;
 use crate::election::seat_history::SeatFlapping;
-use crate::election::source::{GroupName, SourceId, TargetsFate};
+use crate::election::source::{GroupName, SourceId, SourceName, TargetsFate};
 use crate::incidents::finding::Reach;
 use crate::incidents::kind::Kind;
 use crate::incidents::loss::{Loss, LossCause};
@@ -24,6 +24,7 @@ use crate::ledger::reports::silent_seats::SilentSeat;
 use crate::ledger::reports::status::LedgerStatus;
 use crate::ledger::reports::survey::{ProblemTarget, SourceSurvey, TargetCount, TargetProblem};
 use crate::ledger::state::flow::{EndpointHealth, Hindrance, PromotedFlow};
+use crate::sender::doubt::Doubt;
 use crate::upstream::waiting::{READ_TIMEOUT, Waiting, WaitingPlace};
 use crate::wire::http::reply::Refusal;
 
@@ -318,6 +319,10 @@ const SITUATIONS: &[Situation] = &[
     ("one replica comes and goes", |it| it.flap(&["a"], Cause::Empty), FLAPS, &["goes down", "--health-expiry"]),
     ("no common series", |it| it.seat().unrelated = Some(["b".into(), "a".into()]),
         "the senders in group 'g' are not replicas of each other", &["senders 'b' and 'a'"]),
+    ("a request of an unknown replica", |it| {
+        let client = SourceName::Named((*b"balancer").into());
+        it.seat().doubts.push(Doubt::Unattributed { client, value: Default::default() });
+    }, "the replicas in group 'g' are sharing an address", &["--trusted-proxies"]),
     ("scrapes fail by chance", |it| it.lack(TargetProblem::Unsteady, true), WELL, &["keep filling in"]),
     ("scrapes keep failing", |it| it.lack(TargetProblem::Unsteady, false), "replica 'a' in group 'g' is missing targets", &[]),
     ("only the standby has a target", |it| it.lack(TargetProblem::Absent, false),
