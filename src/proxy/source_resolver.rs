@@ -526,13 +526,21 @@ impl SourceResolver {
                     == (claimed.address.ip(), claimed.weight)
             }
         };
-        let mut standby = None;
-        for seat in groups.seats_of(&group) {
+        let (seats, mut standby) = (groups.seats_of(&group), None);
+        // Behind a balancer the promoted source has that address too. Its login is good if it has gone
+        // on since a standby was lost.
+        let lost_at = seats.iter().filter_map(|it| Some(it.lost_standby()?.since)).max();
+        let has_gone_on = |it: &SourceState| {
+            claimed.login_of_unnamed.is_some()
+                && lost_at.is_some_and(|at| it.presence().last_heard > at)
+        };
+        for seat in seats {
             let (view, sources) = (seat.view(), seat.sources());
             let promoted =
                 sources.all.iter().find(|it| view.is_promoted(it.id) && !it.is_lost(now));
-            promoted.filter(|it| !is_likely(it))?;
-            let known = sources.all.iter().find(is_likely).map(|it| it.name.without_port());
+            let promoted = promoted.filter(|it| !is_likely(it) || has_gone_on(it))?;
+            let known = sources.all.iter().find(is_likely).filter(|_| !is_likely(&promoted));
+            let known = known.map(|it| it.name.without_port());
             // A source that is refused for long is forgotten, but for its name.
             let mut lost = seat.lost_standby().into_iter().flat_map(|it| it.names.clone());
             let lost = lost.find(|it| {

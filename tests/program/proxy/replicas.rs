@@ -4,8 +4,7 @@
 use std::time::{Duration, Instant};
 
 use crate::v2::RequestBuilder;
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+use highlander::cli::Cli;
 use highlander::config::Config;
 use highlander::runtime::metrics::Counter;
 use highlander::wire::remote_write::protocol::Protocol;
@@ -18,6 +17,7 @@ use crate::proxy::admin::{admin, get, text};
 use crate::proxy::cluster;
 use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, samples};
 use crate::proxy::reload::{Rig, remote_write};
+use crate::proxy::source_access::with_user;
 use crate::support::*;
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::V1, Protocol::V2];
@@ -89,9 +89,7 @@ fn a_pair_that_differs_in_its_replica_label_only_fails_over_without_a_sample_twi
             assert_eq!(two.ask(&write(Protocol::V1, &["k8s-1"], at + 600)).status, 204);
         }
         assert_eq!(times(&endpoint).len(), 4, "the standby is held");
-        let status = get(&mut admin(&proxy), "/api/v1/status");
-        let status: serde_json::Value = serde_json::from_slice(&status.body).expect("JSON");
-        assert_eq!(status["groups"][0]["promoted"], "k8s-0", "its label names it");
+        assert_eq!(status_of(&proxy)["groups"][0]["promoted"], "k8s-0", "its label names it");
         drop(one);
         await_hand_overs(&proxy, 1);
         let of_one = (0..4).map(|scrape| start + scrape * 1000);
@@ -220,27 +218,55 @@ fn what_a_standby_sends_again_on_another_connection_goes_out_once() {
     assert_eq!(stored.iter().filter(|time| later.contains(time)).count(), 4, "{stored:?}");
 }
 
-#[test]
-fn replicas_that_share_a_user_and_an_address_are_distinguished_by_their_label() {
-    let (endpoint, folder) = (Endpoint::storage(), Authority::new());
+/// A proxy for the user `ann` with the password `secret`.
+fn asking_proxy(endpoint: &Endpoint, folder: &Authority, change: fn(&mut Cli)) -> Proxy {
     let hash = bcrypt::hash("secret", 4).expect("a hash");
     let web = folder.file("web.yml", &format!("basic_auth_users:\n  ann: {hash}\n"));
-    let proxy = Proxy::run(Proxy::config("auto", endpoint.address, |cli| {
+    Proxy::run(Proxy::config("auto", endpoint.address, |cli| {
         cli.replica_labels = vec!["prometheus_replica".into()];
         cli.admin = Some("127.0.0.1:0".into());
         cli.web_config = web;
-    }));
-    let login = format!("\r\nAuthorization: Basic {}\r\n", BASE64_STANDARD.encode("ann:secret"));
-    for replica in ["k8s-0", "k8s-1"] {
-        let request = write(Protocol::V1, &[replica], now_ms());
-        let end = find(&request, b"\r\n").expect("a head");
-        let request = [&request[..end], login.as_bytes(), &request[end + 2..]].concat();
-        assert_eq!(proxy.connect().ask(&request).status, 204);
-    }
+        change(cli);
+    }))
+}
+
+fn push_as(proxy: &Proxy, replica: &str, login: &str) -> u16 {
+    proxy.connect().ask(&with_user(&write(Protocol::V1, &[replica], now_ms()), login)).status
+}
+
+fn status_of(proxy: &Proxy) -> serde_json::Value {
+    serde_json::from_slice(&get(&mut admin(proxy), "/api/v1/status").body).expect("JSON")
+}
+
+#[test]
+fn replicas_that_share_a_user_and_an_address_are_distinguished_by_their_label() {
+    let (endpoint, folder) = (Endpoint::storage(), Authority::new());
+    let proxy = asking_proxy(&endpoint, &folder, |_| {});
+    assert_eq!(["k8s-0", "k8s-1"].map(|it| push_as(&proxy, it, "ann:secret")), [204; 2]);
     assert_eq!(endpoint.got().len(), 1, "the standby is held");
-    let status = get(&mut admin(&proxy), "/api/v1/status");
-    let status: serde_json::Value = serde_json::from_slice(&status.body).expect("JSON");
-    assert_eq!(status["groups"][0]["promoted"], "ann@k8s-0");
+    assert_eq!(status_of(&proxy)["groups"][0]["promoted"], "ann@k8s-0");
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
+fn a_401_at_a_shared_address_is_the_lost_standbys_while_the_promoted_replica_goes_on() {
+    let (endpoint, folder) = (Endpoint::storage(), Authority::new());
+    let proxy = asking_proxy(&endpoint, &folder, |cli| cli.health_expiry_max = Some("5s".into()));
+    // A standby is missed only if it has pushed for --health-expiry-max.
+    for _ in 0..40 {
+        assert_eq!(["k8s-0", "k8s-1"].map(|it| push_as(&proxy, it, "ann:secret")), [204; 2]);
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    let mut turned_away = 0;
+    until("the standby is named", || {
+        std::thread::sleep(Duration::from_millis(200));
+        assert_eq!(push_as(&proxy, "k8s-0", "ann:secret"), 204);
+        assert_eq!(push_as(&proxy, "k8s-1", "ann:old"), 401);
+        turned_away += 1;
+        status_of(&proxy)["incidents"].to_string().contains("standby 'ann@k8s-1' can't fill in")
+    });
+    let listed = status_of(&proxy)["losses"][0]["requests"].as_u64();
+    assert!(listed.is_some_and(|it| it < turned_away), "{listed:?} of {turned_away}");
 }
 
 #[test]
@@ -385,8 +411,7 @@ fn times_of(endpoint: &Endpoint, name: &str, replica: &str) -> Vec<i64> {
 }
 
 fn source_count(proxy: &Proxy) -> usize {
-    let status = get(&mut admin(proxy), "/api/v1/status");
-    let status: serde_json::Value = serde_json::from_slice(&status.body).expect("JSON");
+    let status = status_of(proxy);
     let groups = status["groups"].as_array().expect("a list");
     groups.iter().map(|group| group["sources"].as_array().expect("a list").len()).sum()
 }

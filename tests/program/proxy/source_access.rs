@@ -80,7 +80,7 @@ fn status(proxy: &Proxy, files: &ClientTlsFiles) -> io::Result<u16> {
     text[9..].parse().map_err(io::Error::other)
 }
 
-fn with_user(request: &[u8], user: &str) -> Vec<u8> {
+pub fn with_user(request: &[u8], user: &str) -> Vec<u8> {
     let at = find(request, b"\r\n").expect("a request line") + 2;
     let line = format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(user));
     [&request[..at], line.as_bytes(), &request[at..]].concat()
