@@ -1,4 +1,6 @@
 //! The `highlander repair` command that the status offers for a loss.
+//!
+//! It names today's storages, also for a loss from before a reload.
 
 use chrono::{DateTime, Local, SecondsFormat};
 use percent_encoding::percent_decode_str;
@@ -69,9 +71,11 @@ fn offer(
     if let Some(file) = &settings.file {
         flags.push(("config", file.clone()));
     }
+    // A reload may have removed the loss's endpoint.
+    let endpoint = loss.endpoint.as_ref().filter(|it| settings.endpoints.contains(it));
     if let (Some(_), [first, _, ..]) = (&settings.file, &settings.endpoints[..]) {
-        flags.push(("endpoint", loss.endpoint.as_ref().unwrap_or(first).clone()));
-        needs.extend(loss.endpoint.is_none().then_some(" Run it again for each other --endpoint."));
+        flags.push(("endpoint", endpoint.unwrap_or(first).clone()));
+        needs.extend(endpoint.is_none().then_some(" Run it again for each other --endpoint."));
     }
     if !settings.replica_labels.is_empty() {
         flags.push(("replica-labels", settings.replica_labels.join(",")));
@@ -86,7 +90,7 @@ fn offer(
             settings.group_labels.iter().zip(values).map(|(name, it)| format!("{name}={it:?}"));
         flags.push(("storage-match", Vec::from_iter(matchers).join(",")));
     }
-    let endpoint = loss.endpoint.as_ref().or(settings.endpoints.first());
+    let endpoint = endpoint.or(settings.endpoints.first());
     let has_own_login =
         settings.file.is_some() && endpoint.is_some_and(|it| settings.with_login.contains(it));
     if !has_own_login {
@@ -229,5 +233,11 @@ mod tests {
         let (command, needs) = flags(&settings, "thanos-tenant=t", &Senders::default());
         let begin = "--config '/etc/my hl.yml' --endpoint a --header 'thanos-tenant: t' --storage URL --replica";
         assert!(command.starts_with(begin) && needs.contains("each other --endpoint"), "{command}");
+        for (of_loss, offered) in [("b", "b"), ("removed", "a")] {
+            let loss = Loss::new(LossCause::Rejected, String::new(), UnixMillis(0));
+            let loss = Loss { endpoint: Some(of_loss.into()), ..loss };
+            let (command, _) = offer(&settings, &loss, &Default::default(), &Senders::default());
+            assert!(command.contains(&format!("--endpoint {offered} ")), "{command}");
+        }
     }
 }
