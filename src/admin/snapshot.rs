@@ -111,7 +111,9 @@ pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Mome
     // After a start, the groups of the last process get time to return.
     let lost = context.groups.lost_groups().into_iter();
     let lost = lost.filter(|_| now >= settings.expiry.longest());
+    let retirements = context.losses.retirements().into_iter();
     Snapshot {
+        retirements: retirements.map(|(it, at)| (GroupName::of_labels(&it), at)).collect(),
         time: Time { now, unix_now: at.unix_now, format: local_time },
         seats: groups.values().map(seat).collect(),
         lost_groups: lost.map(|it| (it.name, it.sources)).collect(),

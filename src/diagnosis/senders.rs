@@ -14,7 +14,8 @@ use crate::incidents::tracker::QUIET;
 use crate::ledger::reports::silent_seats::SilentSeat;
 use crate::sender::doubt::{Doubt, shown};
 
-pub fn faults(Snapshot { seats, lost_groups, time, .. }: &Snapshot) -> Vec<Finding> {
+pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
+    let Snapshot { seats, lost_groups, time, .. } = snapshot;
     let lost = lost_groups.iter().filter_map(|(name, sources)| lost_group(name, sources, *time));
     let (mut all, mut silent) = (Vec::from_iter(lost), Vec::new());
     for seat in seats {
@@ -25,7 +26,7 @@ pub fn faults(Snapshot { seats, lost_groups, time, .. }: &Snapshot) -> Vec<Findi
             if !seat.sources.iter().any(|it| may_be_shard(it, seat)) || seat.is_silent_with_group {
                 let is_first_shard =
                     seat.has_other_seats && seat.parent.is_none() && !seat.is_silent_with_group;
-                let found = nothing_promoted(seat, *time);
+                let found = nothing_promoted(seat, snapshot);
                 own.extend(found.map(|it| if is_first_shard { of_first_shard(it) } else { it }));
             }
         }
@@ -65,10 +66,12 @@ fn may_be_shard(source: &Source, seat: &Seat) -> bool {
 }
 
 /// Reports that none of the group's sources pushes any more. Only the leader sees all of them.
-fn nothing_promoted(seat: &Seat, time: Time) -> Option<Finding> {
+fn nothing_promoted(seat: &Seat, Snapshot { retirements, time, .. }: &Snapshot) -> Option<Finding> {
     (seat.is_led() && seat.promoted.is_none()).then_some(())?;
     let heard = seat.sources.iter().map(|it| it.last_heard).max();
     let since = time.unix_at(heard.filter(|it| *it != Millis(0)).or(seat.silent_since)?);
+    let group = seat.parent.as_ref().unwrap_or(&seat.name);
+    retirements.iter().all(|(name, at)| name != group || *at < since).then_some(())?;
     let place = describe_group(&seat.name);
     let text = format!("no replica in {place} has sent anything since {}", time.local(since));
     let found = silent(text, seat.silent_since.map(|_| &seat.name));

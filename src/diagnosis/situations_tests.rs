@@ -166,6 +166,13 @@ impl Snapshot {
         (self.seat().lost_standby, _) = (Some(Arc::new(lost)), self.seat().sources.pop());
     }
 
+    /// Lets all replicas push last at second 490, and retires their group at this second.
+    fn fall_silent_with_retirement(&mut self, at: u64) {
+        self.seat().promoted = None;
+        self.seat().sources.iter_mut().for_each(|it| it.last_heard = second(490));
+        self.retirements.push((self.seats[0].name.clone(), unix(at)));
+    }
+
     fn lose_node(&mut self, at: u64) {
         let address = ([10, 0, 0, 2], 1).into();
         self.cluster.gone.push(Departure {
@@ -301,6 +308,9 @@ const SITUATIONS: &[Situation] = &[
         (it.seat().promoted, it.seat().silent_since) = (None, Some(second(500)));
         it.seat().sources.iter_mut().for_each(|it| it.last_heard = second(490));
     }, "all replicas in group 'g' are silent", &["since 490", "ctl retire --group g --admin 10.0.0.1:1"]),
+    ("a group is retired, and a balancer keeps its connections", |it| it.fall_silent_with_retirement(NOW - 5), WELL, &["!incident"]),
+    ("a retired group has returned, and is silent again", |it| it.fall_silent_with_retirement(400),
+        "all replicas in group 'g' are silent", &["since 490"]),
     ("the first shard is silent", |it| {
         let shard = SilentSeat { seat: "g".into(), since: UnixMillis(490_000), example: None };
         it.ledger().silent_seats.push(shard);

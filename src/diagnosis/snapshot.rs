@@ -40,6 +40,8 @@ pub struct Snapshot {
     pub seats: Vec<Seat>,
     /// The groups that were forgotten because none of their sources pushes any more.
     pub lost_groups: Vec<(GroupName, Arc<LostStandby>)>,
+    /// The groups that an operator has retired, and when. An open connection keeps one in `seats`.
+    pub retirements: Vec<(GroupName, UnixMillis)>,
     /// This node's losses that have grown lately.
     pub losses: Vec<ListedLoss>,
     pub gap_wait: Millis,

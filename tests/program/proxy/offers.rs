@@ -39,16 +39,18 @@ impl Login {
         cli.admin_web_config = Some(self.web().display().to_string());
     }
 
+    fn status(&self, admin: SocketAddr, more: &[&str]) -> String {
+        let args = ["status", "--user", "ann", "--password-file", &self.password()];
+        command(&admin.to_string(), &[&args[..], more].concat()).1
+    }
+
     /// Turns the login on, and runs the offered command that has `part`. The JSON has it with
     /// placeholders, and the terminal must have the same without any.
     fn paste(&self, admin: SocketAddr, part: &str) {
         let hash = bcrypt::hash("secret", 4).expect("a hash");
         std::fs::write(self.web(), format!("basic_auth_users:\n  ann: {hash}\n")).expect("ours");
         until("a login is needed", || get(&mut Client::connect(admin), "/status").status == 401);
-        let status = |more: &[&str]| {
-            let args = ["status", "--user", "ann", "--password-file", &self.password()];
-            command(&admin.to_string(), &[&args[..], more].concat()).1
-        };
+        let status = |more: &[&str]| self.status(admin, more);
         let mut offered = None;
         until(&format!("`{part}` is offered"), || {
             let json: Value = serde_json::from_str(&status(&["--json"])).expect("it is JSON");
@@ -83,7 +85,7 @@ fn admin_of(rig: &Rig) -> SocketAddr {
 }
 
 #[test]
-fn a_silent_group_is_retired() {
+fn a_silent_group_is_retired_although_its_connections_are_open() {
     let (storage, login) = (Storage::start(|_| Verdict::take()), Login::new());
     let rig = Rig::with(&storage, Way::Direct, Folder::new(), "", |cli| {
         soon_lost(cli);
@@ -94,6 +96,12 @@ fn a_silent_group_is_retired() {
     play(&mut pair, 0..1);
     await_silence(&rig);
     login.paste(admin_of(&rig), "ctl retire");
+    until("the incident ends", || {
+        let json: Value =
+            serde_json::from_str(&login.status(admin_of(&rig), &["--json"])).expect("it is JSON");
+        let mut all = json["incidents"].as_array().into_iter().flatten();
+        all.find(|it| it["kind"] == "nothing_promoted").is_some_and(|it| !it["end"].is_null())
+    });
 }
 
 #[test]
