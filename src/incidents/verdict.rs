@@ -21,6 +21,8 @@ pub struct Open<'o> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Past {
     NoSender,
+    /// There has been a loss, and no replica counts as up, as for a moment when the lead moves.
+    Pause,
     /// The headline about losses stands right below.
     Loss,
     Clean,
@@ -29,10 +31,10 @@ pub enum Past {
 impl Past {
     pub fn of(has_loss: bool, has_groups: bool, replicas_up: u64) -> Past {
         match (has_loss, replicas_up) {
-            (true, 1..) => Past::Loss,
             // After a restart the list of losses is there before any sender.
-            (true, 0) => Past::NoSender,
-            (false, 0) if !has_groups => Past::NoSender,
+            (_, 0) if !has_groups => Past::NoSender,
+            (true, 0) => Past::Pause,
+            (true, 1..) => Past::Loss,
             (false, _) => Past::Clean,
         }
     }
@@ -47,6 +49,7 @@ pub fn verdict(open: &[Open<'_>], past: Past) -> (Severity, String) {
     else {
         let text = match past {
             Past::NoSender => "waiting for the first sender",
+            Past::Pause => "waiting for the next request",
             Past::Loss => "data is flowing again",
             Past::Clean => "all is well",
         };
@@ -89,7 +92,8 @@ mod tests {
     #[test]
     fn data_is_said_to_flow_again_only_when_a_replica_is_up() {
         let headlines = [0, 1].map(|up| verdict(&[], Past::of(true, true, up)).1);
-        assert_eq!(headlines, ["waiting for the first sender", "data is flowing again"]);
+        assert_eq!(headlines, ["waiting for the next request", "data is flowing again"]);
+        assert_eq!(Past::of(true, false, 0), Past::NoSender);
     }
 
     #[test]
