@@ -2,7 +2,7 @@
 //!
 //! It names today's storages, also for a loss from before a reload.
 
-use chrono::{DateTime, Local, SecondsFormat};
+use jiff::tz::TimeZone;
 use percent_encoding::percent_decode_str;
 
 use crate::admin::state::{AdminState, RepairSettings, lossy_text};
@@ -152,8 +152,9 @@ fn tenant_flags(tenant: &str, headers: &TenantHeaders) -> Option<Vec<(&'static s
 }
 
 fn time(at: UnixMillis) -> String {
-    let at = DateTime::from_timestamp_millis(at.0).unwrap_or_default();
-    at.with_timezone(&Local).to_rfc3339_opts(SecondsFormat::Secs, true)
+    let at = at.timestamp().to_zoned_datetime(TimeZone::system());
+    let format = if at.offset().is_zero() { "%FT%TZ" } else { "%FT%T%:z" };
+    at.strftime(format).to_string()
 }
 
 #[cfg(test)]

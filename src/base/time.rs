@@ -39,6 +39,11 @@ impl Millis {
 pub struct UnixMillis(pub i64);
 
 impl UnixMillis {
+    /// Converts the time for formatting. One beyond the year 9999, as a sender may claim, becomes 1970.
+    pub fn timestamp(self) -> jiff::Timestamp {
+        jiff::Timestamp::from_millisecond(self.0).unwrap_or_default()
+    }
+
     pub const MIN: UnixMillis = UnixMillis(i64::MIN);
     pub const MAX: UnixMillis = UnixMillis(i64::MAX);
 

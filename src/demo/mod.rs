@@ -181,7 +181,7 @@ fn run_script(plan: &SenderPlan, groups: &GroupRegistry) -> [SenderTally; 3] {
 
 /// Prints a line of the demo in the format of the proxy's log.
 fn announce(action: &str) {
-    print(&format!("{} {action}\n", chrono::Local::now().format("%Y/%m/%d %H:%M:%S")));
+    print(&format!("{} {action}\n", jiff::ZonedDateTime::now().strftime("%Y/%m/%d %H:%M:%S")));
 }
 
 fn print(text: &str) {

@@ -10,8 +10,9 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use chrono::{DateTime, Local, SecondsFormat};
 use crossbeam::channel::{Receiver, Sender, bounded};
+use jiff::ZonedDateTime;
+use jiff::tz::TimeZone;
 
 use crate::base::limits::{LOG_LINE_BYTES_MAX, LOG_LINES_MAX};
 use crate::base::text::{is_hidden, plain, shortened};
@@ -69,7 +70,7 @@ impl Log {
         if level as u8 > self.level.load(Ordering::Relaxed) {
             return;
         }
-        let line = format_line(self.format, level, message, &Local::now());
+        let line = format_line(self.format, level, message, &ZonedDateTime::now());
         if self.lines.try_send(LogEntry::Line(line)).is_err() {
             // Relaxed: the count guards no other data.
             self.dropped.fetch_add(1, Ordering::Relaxed);
@@ -122,15 +123,14 @@ const TIME_FORMAT: &str = "%Y/%m/%d %H:%M:%S";
 
 /// Formats a moment as the log does, so that an operator can find it there.
 pub fn local_time(at: UnixMillis) -> String {
-    let at = DateTime::from_timestamp_millis(at.0).unwrap_or_default();
-    at.with_timezone(&Local).format(TIME_FORMAT).to_string()
+    at.timestamp().to_zoned_datetime(TimeZone::system()).strftime(TIME_FORMAT).to_string()
 }
 
 /// Formats a line of the log, with its line end.
-pub fn format_line(format: Format, level: Level, message: &str, at: &DateTime<Local>) -> String {
+pub fn format_line(format: Format, level: Level, message: &str, at: &ZonedDateTime) -> String {
     let message = &shortened(message, LOG_LINE_BYTES_MAX);
     match format {
-        Format::Text => format!("{} {}\n", at.format(TIME_FORMAT), plain(message)),
+        Format::Text => format!("{} {}\n", at.strftime(TIME_FORMAT), plain(message)),
         Format::Json => {
             let level = match level {
                 Level::Error => "error",
@@ -138,7 +138,7 @@ pub fn format_line(format: Format, level: Level, message: &str, at: &DateTime<Lo
                 Level::Info => "info",
                 Level::Debug => "debug",
             };
-            let time = at.to_rfc3339_opts(SecondsFormat::Millis, false);
+            let time = at.strftime("%FT%T%.3f%:z");
             let mut line = format!("{{\"ts\":\"{time}\",\"level\":\"{level}\",\"msg\":\"");
             append_escaped(message, &mut line);
             line.push_str("\"}\n");
@@ -162,15 +162,13 @@ fn append_escaped(text: &str, out: &mut String) {
 
 #[cfg(test)]
 mod tests {
-    use chrono::TimeZone as _;
-
     use super::*;
 
     #[test]
     fn a_line_stays_one_short_line_of_text_whatever_it_quotes() {
         let message = format!("'\u{202e}\n\u{1b}{}' is bad", "x".repeat(900_000));
         for format in [Format::Text, Format::Json] {
-            let line = format_line(format, Level::Warn, &message, &Local::now());
+            let line = format_line(format, Level::Warn, &message, &ZonedDateTime::now());
             assert!(line.len() < 2 * LOG_LINE_BYTES_MAX && line.contains("' is bad"));
             assert!(!line.trim_end_matches('\n').contains(is_hidden));
         }
@@ -178,11 +176,11 @@ mod tests {
 
     #[test]
     fn a_line_reads_as_in_the_original_or_as_json() {
-        let at = Local.with_ymd_and_hms(2019, 8, 29, 17, 3, 43).single().expect("it was once");
+        let at = "2019-08-29T17:03:43[+02:00]".parse().expect("it was once");
         let line = format_line(Format::Text, Level::Info, "health tick: 1s", &at);
         assert_eq!(line, "2019/08/29 17:03:43 health tick: 1s\n");
         let line = format_line(Format::Json, Level::Warn, "a \"b\"\\\n\u{1}", &at);
-        assert!(line.starts_with("{\"ts\":\"2019-08-29T17:03:43.000"), "{line}");
+        assert!(line.starts_with("{\"ts\":\"2019-08-29T17:03:43.000+02:00\""), "{line}");
         assert!(line.ends_with("\"level\":\"warn\",\"msg\":\"a \\\"b\\\"\\\\\\n\\u0001\"}\n"));
     }
 }

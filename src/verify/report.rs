@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use chrono::{DateTime, SecondsFormat};
 use serde_json::{Value, json};
 
 use super::beginning::Beginning;
@@ -12,6 +11,7 @@ use super::senders::TENANT_LABEL;
 use super::series::UP;
 use super::tally::{Count, Reason, Tally};
 use crate::base::text::{counted, grouped, plain};
+use crate::base::time::UnixMillis;
 
 #[derive(Debug, Default)]
 pub struct Report {
@@ -346,7 +346,5 @@ fn count_json(count: &Count) -> Value {
 }
 
 fn date(millis: i64) -> String {
-    DateTime::from_timestamp_millis(millis)
-        .unwrap_or_default()
-        .to_rfc3339_opts(SecondsFormat::Secs, true)
+    UnixMillis(millis).timestamp().strftime("%FT%TZ").to_string()
 }

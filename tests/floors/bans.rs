@@ -103,9 +103,8 @@ fn effects(path: &[&str]) -> impl Iterator<Item = (Kind, &'static str)> + use<> 
         ["std", "fs", ..] => Some(Kind::File),
         ["std", "thread", ..] => Some(Kind::Thread),
         ["std", "time", "Instant" | "SystemTime" | "UNIX_EPOCH" | "*", ..] => Some(Kind::Clock),
-        ["Instant" | "SystemTime", "now"] | ["chrono", "Local" | "Utc" | "*", ..] => {
-            Some(Kind::Clock)
-        }
+        [.., "Instant" | "SystemTime" | "Timestamp", "now"]
+        | ["jiff", "ZonedDateTime" | "tz" | "*", ..] => Some(Kind::Clock),
         _ => None,
     };
     let why = |kind| match kind {

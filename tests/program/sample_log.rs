@@ -4,7 +4,6 @@
 
 use std::net::SocketAddr;
 
-use chrono::{Local, TimeZone as _};
 use highlander::base::time::{Millis, UnixMillis};
 use highlander::cli::Cli;
 use highlander::config::Config;
@@ -29,7 +28,7 @@ const SAMPLE: &str = "\
 
 /// Adds lines to the log at `second` of that minute.
 fn write(log: &mut String, second: u32, lines: &[String]) {
-    let at = Local.with_ymd_and_hms(2019, 8, 29, 17, 3, second).single().expect("it was once");
+    let at = format!("2019-08-29T17:03:{second:02}[+02:00]").parse().expect("it was once");
     for line in lines {
         log.push_str(&format_line(Format::Text, Level::Info, line, &at));
     }

@@ -3,7 +3,6 @@
 //! Usually its bytes go to the source unchanged. They are rewritten only if a line is about the
 //! connection to the endpoint, or if the source's connection will be closed.
 
-use chrono::NaiveDateTime;
 use httparse::Header;
 
 use crate::base::limits::HEAD_BYTES_MAX;
@@ -263,9 +262,9 @@ fn date(text: &str) -> Option<UnixMillis> {
         [_, month, day, time, year] => (day, month, year, time),
         _ => return None,
     };
-    let format = if year.len() == 2 { "%d %b %y %T" } else { "%d %b %Y %T" };
-    let parsed = NaiveDateTime::parse_from_str(&format!("{day} {month} {year} {time}"), format);
-    Some(UnixMillis(parsed.ok()?.and_utc().timestamp_millis()))
+    let format = if year.len() == 2 { "%d %b %y %T %z" } else { "%d %b %Y %T %z" };
+    let parsed = jiff::Timestamp::strptime(format, format!("{day} {month} {year} {time} +0000"));
+    Some(UnixMillis(parsed.ok()?.as_millisecond()))
 }
 
 /// Returns whether a response announces HTML.

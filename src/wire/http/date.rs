@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use chrono::DateTime;
+use jiff::Timestamp;
 
 use crate::base::time::UnixMillis;
 
@@ -28,12 +28,14 @@ pub fn compact(time: UnixMillis) -> String {
 }
 
 fn formatted(time: UnixMillis, format: &str) -> String {
-    DateTime::from_timestamp_millis(time.0.max(0)).unwrap_or_default().format(format).to_string()
+    time.max(UnixMillis(0)).timestamp().strftime(format).to_string()
 }
 
 /// Parses an RFC 3339 time, dropping the fraction of its second.
 pub fn parse_rfc3339(text: &str) -> Option<UnixMillis> {
-    Some(UnixMillis(DateTime::parse_from_rfc3339(text).ok()?.timestamp() * 1000))
+    // An issuer may write the last day of the year 9999 for "never", which is just beyond jiff's range.
+    let time = if text.starts_with("9999-12-31T") { Timestamp::MAX } else { text.parse().ok()? };
+    Some(UnixMillis(time.as_second() * 1000))
 }
 
 impl fmt::Display for HttpDate {
@@ -52,6 +54,7 @@ mod tests {
         assert_eq!(compact(time), "19941115T081231Z");
         let texts = ["1994-11-15T08:12:31Z", "1994-11-15T06:42:31.005-01:30"];
         assert_eq!(texts.map(parse_rfc3339), [Some(time); 2]);
+        assert!(parse_rfc3339("9999-12-31T23:59:59Z") > Some(time));
         assert_eq!(
             ["", "2026-00-01T00:00:00Z", "2026-01-01T00:00:00"].map(parse_rfc3339),
             [None; 3]
