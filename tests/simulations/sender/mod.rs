@@ -112,6 +112,10 @@ fn seeds_that_have_broken_a_law_keep_it() {
     assert_pinned(&[Plan::with_lagging_standby(179_921_400_001_048)], run);
     // Behind a balancer, only one replica happens to send a new target together with the others.
     assert_pinned(&[Plan::of(179_921_400_000_668)], run);
+    // A shard returns just as the leader changes, and the new one dies before it has measured the gap.
+    assert_pinned(&[Plan::of(179_941_552_800_227)], run);
+    // Both nodes are replaced while a server is cut off, whose first request has only an exporter's series.
+    assert_pinned(&[Plan::of(179_941_552_800_334)], run);
 }
 
 #[test]

@@ -49,15 +49,7 @@ impl LedgerDriver {
                 }
             }
         }
-        self.reports.silent = watch.silent();
-        for SilentSeat { seat, since, .. } in &self.reports.silent {
-            let labels = self.labels_of(seat.clone());
-            let name = GroupName::of_labels(&labels);
-            context.groups.forget_lost(|it| it.name == name);
-            self.reports
-                .seat_silences_began
-                .insert(seat.clone(), context.losses.begin_silence(labels, *since));
-        }
+        self.list_silences(&watch);
         for (seated, (_, source)) in self.ranking.seated.iter().zip(&self.ranking.sources) {
             // A source that has pushed only briefly, and without `up`, was probably an exporter's label.
             let is_ruler = !self.ledger.scrapes(source.id)
@@ -70,6 +62,19 @@ impl LedgerDriver {
         }
         self.publish_scrapers(&watch, at.unix_now);
         self.reports.silent_seats = Some(watch);
+    }
+
+    /// Puts the silences that have not ended into the status and the list of losses.
+    fn list_silences(&mut self, watch: &SilentSeats) {
+        self.reports.silent = watch.silent();
+        for SilentSeat { seat, since, .. } in &self.reports.silent {
+            let labels = self.labels_of(seat.clone());
+            let name = GroupName::of_labels(&labels);
+            self.context.groups.forget_lost(|it| it.name == name);
+            self.reports
+                .seat_silences_began
+                .insert(seat.clone(), self.context.losses.begin_silence(labels, *since));
+        }
     }
 
     /// Continues where the last leader or process has stopped, unless this one has begun already.
@@ -96,8 +101,11 @@ impl LedgerDriver {
         };
         self.context.groups.forget_lost(|it| is_listed(&it.name));
         self.placement.twins.resume(listed, at.now);
-        self.reports.silent_seats =
-            Some(SilentSeats::resumed(listed, &self.context.hasher, progress, at.now));
+        let watch = SilentSeats::resumed(listed, &self.context.hasher, progress, at.now);
+        drop(values);
+        // A silence may end before the first review. Only its entry outlasts this leader until it is settled.
+        self.list_silences(&watch);
+        self.reports.silent_seats = Some(watch);
     }
 
     /// Withdraws this node's open silences, which the next leader lists again.
