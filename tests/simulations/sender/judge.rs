@@ -177,10 +177,7 @@ impl Judge {
         let server = &servers[series.server];
         let has_own_values =
             (plan.own_replica, plan.own_cluster) != (OwnValues::None, OwnValues::None);
-        // A server that is cut off while the nodes change moves only when it returns.
-        let was_away = (START + 1_000..server.cut_off_until).contains(&self.node_changed_at);
-        let moved_at = if was_away { server.cut_off_until } else { self.node_changed_at };
-        let has_moved = plan.nodes > 1 && *now < moved_at + first_round;
+        let has_moved = plan.nodes > 1 && *now < self.node_changed_at + first_round;
         // A request is attributed as a whole, so a new target's first round is its neighbours' too.
         let has_new_targets = plan.events.iter().any(|(second, it)| {
             *it == Event::OwnValuesAppear
