@@ -1,4 +1,8 @@
 //! Lists the replicas, storages and nodes, each up or down, and since when.
+//!
+//! # Limits
+//!
+//! After a takeover, a replica can be shown as up only since the new leader first heard it.
 
 use std::net::SocketAddr;
 

@@ -1,6 +1,10 @@
 //! The `highlander repair` command that the status offers for a loss.
 //!
 //! It names today's storages, also for a loss from before a reload.
+//!
+//! # Limits
+//!
+//! Just after replicas are renamed, the command has a `--replica` for each former name too.
 
 use jiff::tz::TimeZone;
 use percent_encoding::percent_decode_str;

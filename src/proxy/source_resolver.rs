@@ -528,7 +528,8 @@ impl SourceResolver {
         };
         let (seats, mut standby) = (groups.seats_of(&group), None);
         // Behind a balancer the promoted source has that address too. Its login is good if it has gone
-        // on since a standby was lost.
+        // on since a standby was lost. If that login then turns bad too, the standby is blamed until the
+        // promoted source is lost.
         let lost_at = seats.iter().filter_map(|it| Some(it.lost_standby()?.since)).max();
         let has_gone_on = |it: &SourceState| {
             claimed.login_of_unnamed.is_some()
