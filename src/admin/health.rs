@@ -1,8 +1,4 @@
 //! Lists the replicas, storages and nodes, each up or down, and since when.
-//!
-//! # Limits
-//!
-//! After a takeover, a replica can be shown as up only since the new leader first heard it.
 
 use std::net::SocketAddr;
 
@@ -19,6 +15,10 @@ use crate::upstream::endpoint::Endpoint;
 const REPLICAS_LISTED_MAX: usize = 12;
 
 impl Component {
+    pub fn is_same_as(&self, other: &Component) -> bool {
+        (&self.name, &self.group, &self.tenant) == (&other.name, &other.group, &other.tenant)
+    }
+
     fn up(name: &str, since: Option<i64>, text: &str) -> Component {
         let (state, severity) = ("up".into(), Severity::Well.name().into());
         Component {
@@ -47,7 +47,13 @@ impl Component {
 /// Returns the number of replicas that are up in the groups that this node leads, and lists a few.
 pub fn replicas_up(state: &AdminState, open: &[Incident]) -> (u64, Vec<Component>) {
     let (now, mut all) = (state.clock.now(), Vec::new());
-    let began = state.clock.unix_now().before(now);
+    let (began, peers) = (state.clock.unix_now().before(now), state.peers.load());
+    let was_down_after = |replica: &Component, time: i64| {
+        let ended = state.ended_incidents();
+        let downs = open.iter().chain(&*ended).filter(|it| it.kind == Kind::LostStandby.name());
+        let mut downs = downs.map(|it| Component::unwell("down", it));
+        downs.any(|down| down.is_same_as(replica) && down.since > Some(time))
+    };
     for group in state.groups.all().values().filter(|it| it.view().role == NodeRole::Leader) {
         let (tenant, name) = group.name.labels();
         let sources = group.sources();
@@ -57,17 +63,18 @@ pub fn replicas_up(state: &AdminState, open: &[Incident]) -> (u64, Vec<Component
             .filter(|it| it.presence().last_heard > Millis(0) && !it.is_lost(now));
         for source in live {
             let role = if group.view().is_promoted(source.id) { "promoted" } else { "standby" };
-            let since = source.live_since().map(|it| began.after(it).0);
-            let up = Component::up(&source_name(&source.name), since, role);
-            all.push(Component { tenant: tenant.clone(), group: name.clone(), ..up });
+            let up = Component::up(&source_name(&source.name), None, role);
+            let up = Component { tenant: tenant.clone(), group: name.clone(), ..up };
+            let since = source.live_since().map(|live_since| {
+                let inherited = peers.up_since(&up, live_since);
+                let inherited = inherited.filter(|since| !was_down_after(&up, *since));
+                inherited.unwrap_or(began.after(live_since).0)
+            });
+            all.push(Component { since, ..up });
         }
     }
     let down = replicas_down(open);
-    all.retain(|up| {
-        !down
-            .iter()
-            .any(|it| (&it.name, &it.group, &it.tenant) == (&up.name, &up.group, &up.tenant))
-    });
+    all.retain(|up| !down.iter().any(|it| it.is_same_as(up)));
     all.sort_by(|a, b| (&a.tenant, &a.group, &a.name).cmp(&(&b.tenant, &b.group, &b.name)));
     (all.len() as u64, if all.len() > REPLICAS_LISTED_MAX { Vec::new() } else { all })
 }

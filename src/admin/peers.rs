@@ -7,8 +7,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
+use crate::admin::document::Component;
 use crate::admin::report::Report;
 use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::time::{Millis, UnixMillis};
@@ -26,6 +28,10 @@ const REPORT_LIST_KEYS: [&str; 6] = ["faults", "targets", "notes", "news", "repl
 pub const ITEMS_MAX: usize = 32;
 /// Limit on remembered departed nodes; more than any cluster has.
 const DEPARTED_PEERS_MAX: usize = 256;
+/// Limit on remembered replicas. A report lists a dozen at most.
+const REPLICAS_MAX: usize = 64;
+/// After a takeover, a replica that has stayed up reaches the new leader within this time.
+const TAKEOVER_MAX: Millis = Millis(90_000);
 
 /// The other nodes' latest status reports, and the nodes that have left the cluster.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +46,9 @@ pub struct Peers {
     gone: Vec<Departure>,
     /// Oldest first.
     inherited_outages: Vec<InheritedOutage>,
+    /// The replicas that other nodes have reported as up, each with the time of the last such
+    /// report. Oldest first.
+    replicas: Vec<(Component, Millis)>,
 }
 
 /// The parts of one live node's status report that have arrived so far.
@@ -128,7 +137,12 @@ impl Peers {
         let Some(member) = self.members.get_mut(&from) else { return };
         let list = REPORT_LIST_KEYS.iter().position(|it| piece["list"] == *it);
         match list.zip(piece["at"].as_u64().filter(|at| *at < ITEMS_MAX as u64)) {
-            Some((list, at)) => _ = member.items[list].insert(at, piece["item"].take()),
+            Some((list, at)) => {
+                let is_replica = REPORT_LIST_KEYS[list] == "replicas";
+                let replica = is_replica.then(|| Component::deserialize(&piece["item"]).ok());
+                member.items[list].insert(at, piece["item"].take());
+                replica.flatten().into_iter().for_each(|it| self.on_replica(it, now));
+            }
             None if piece["head"].is_object() => {
                 if piece["head"]["ending"] == true {
                     self.last_ending_at = Some(now);
@@ -137,6 +151,19 @@ impl Peers {
             }
             None => {}
         }
+    }
+
+    fn on_replica(&mut self, replica: Component, now: Millis) {
+        self.replicas.retain(|it| !it.0.is_same_as(&replica));
+        self.replicas.push((replica, now));
+        self.replicas.drain(..self.replicas.len().saturating_sub(REPLICAS_MAX));
+    }
+
+    /// Returns since when a former leader had a replica as up, unless the replica has been down since.
+    /// This node has heard it from `live_since` on.
+    pub fn up_since(&self, replica: &Component, live_since: Millis) -> Option<i64> {
+        let (reported, at) = self.replicas.iter().find(|it| it.0.is_same_as(replica))?;
+        reported.since.filter(|_| live_since.since(*at) < TAKEOVER_MAX)
     }
 
     /// Returns the report of each living node that sends any.
@@ -237,6 +264,22 @@ mod tests {
         with_members(peers, &[1]);
         let outages = peers.snapshot(REPORT_TIMEOUT).inherited_outages;
         assert_eq!(Vec::from_iter(outages.iter().map(|it| (&*it.storage, it.start.0))), [("s", 7)]);
+    }
+
+    #[test]
+    fn a_replica_stays_up_since_the_time_that_the_former_leader_had() {
+        let peers = &mut Peers::new(2);
+        with_members(peers, &[1]);
+        let replica = Component { name: "a".into(), since: Some(7), ..Component::default() };
+        for piece in split_report(&Report { replicas: vec![replica.clone()], ..Report::default() })
+        {
+            peers.on_report_piece(node(1), piece, Millis(10_000));
+        }
+        with_members(peers, &[]);
+        assert_eq!(peers.up_since(&replica, Millis(15_000)), Some(7));
+        assert_eq!(peers.up_since(&replica, Millis(200_000)), None, "it was down in between");
+        let namesake = Component { group: "other".into(), ..replica };
+        assert_eq!(peers.up_since(&namesake, Millis(15_000)), None);
     }
 
     #[test]
