@@ -1,10 +1,6 @@
 //! The `highlander repair` command that the status offers for a loss.
 //!
 //! It names today's storages, also for a loss from before a reload.
-//!
-//! # Limits
-//!
-//! Just after replicas are renamed, the command has a `--replica` for each former name too.
 
 use jiff::tz::TimeZone;
 use percent_encoding::percent_decode_str;
@@ -31,6 +27,14 @@ struct Senders {
     login: Fingerprint,
 }
 
+/// When a source was sending.
+#[derive(Clone, Copy)]
+struct Life {
+    /// `None` while it is lost.
+    live_since: Option<Millis>,
+    last_heard: Millis,
+}
+
 /// Returns whether all known senders of a loss's group are agents, which have nothing to copy from.
 pub fn is_of_agents(state: &AdminState, loss: &Loss) -> bool {
     let name = loss.group.as_ref().map(GroupName::of_labels);
@@ -50,14 +54,32 @@ pub fn of(state: &AdminState, loss: &Loss) -> (String, String) {
     let sources = group.as_ref().map(|it| it.sources().all.clone()).unwrap_or_default();
     let destination = sources.iter().find_map(|it| it.destinations.recent(state.clock.now()).pop());
     let first_seat = group.and_then(|it| it.parent_group.clone()).unwrap_or(name);
-    let senders = Senders {
-        path: destination.map(|it| lossy_text(it.path()).into_owned()),
-        is_labelled: (state.ledgers.context.values.all.lock_blocking().groups)
-            .is_own(&first_seat.tenant, &first_seat.group),
-        replicas: sources.len(),
-        login: sources.iter().find_map(|it| it.credentials.current()).unwrap_or_default()[0],
-    };
+    let writers = sources.iter().filter(|it| !it.is_reader());
+    let senders =
+        Senders {
+            path: destination.map(|it| lossy_text(it.path()).into_owned()),
+            is_labelled: (state.ledgers.context.values.all.lock_blocking().groups)
+                .is_own(&first_seat.tenant, &first_seat.group),
+            replicas: count_replicas(&Vec::from_iter(writers.map(|it| Life {
+                live_since: it.live_since(),
+                last_heard: it.presence().last_heard,
+            }))),
+            login: sources.iter().find_map(|it| it.credentials.current()).unwrap_or_default()[0],
+        };
     offer(&state.repair_settings.load(), loss, &first_seat.labels(), &senders)
+}
+
+/// Counts a group's servers. A source that has appeared after another's end has taken its place, as
+/// after a change of name or address.
+fn count_replicas(sources: &[Life]) -> usize {
+    let mut ends =
+        Vec::from_iter(sources.iter().filter(|it| it.live_since.is_none()).map(|it| it.last_heard));
+    let mut starts = Vec::from_iter(sources.iter().filter_map(|it| it.live_since));
+    ends.sort_unstable();
+    starts.sort_unstable();
+    let mut ends = ends.into_iter().peekable();
+    let replaced = starts.iter().filter(|start| ends.next_if(|end| end <= start).is_some());
+    sources.len() - replaced.count()
 }
 
 fn offer(
@@ -216,6 +238,16 @@ mod tests {
             assert!(command.contains(expected), "{command}");
             assert_eq!(command.contains("--user"), expected == user, "{command}");
         }
+    }
+
+    #[test]
+    fn a_replica_that_is_down_is_counted_and_a_former_name_is_not() {
+        let live = |since| Life { live_since: Some(Millis(since)), last_heard: Millis(99) };
+        let lost = |at| Life { live_since: None, last_heard: Millis(at) };
+        assert_eq!(count_replicas(&[lost(40), lost(50), live(41), live(51)]), 2);
+        assert_eq!(count_replicas(&[live(1), live(2), lost(50)]), 3);
+        assert_eq!(count_replicas(&[lost(30), lost(40), live(1), live(41)]), 3);
+        assert_eq!(count_replicas(&[lost(40), lost(50), lost(60)]), 3);
     }
 
     #[test]
