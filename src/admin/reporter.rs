@@ -138,6 +138,10 @@ impl Reporter {
         }
         let has_joined = self.peers.on_members(&living, now, unix_now);
         self.state.peers.store(Arc::new(self.peers.clone()));
+        if has_joined {
+            self.state.ledgers.context.values.all.lock_blocking().on_node_joined(now);
+            self.unsent_facts.clear();
+        }
         has_joined
     }
 

@@ -3,6 +3,10 @@
 //! A first round can't always tell a sender's labels from its targets', and a new leader can't know
 //! of a shard that is silent. So the conclusions are written to `groups.json` in the hold directory,
 //! and told to the other nodes. Earlier releases ignore the fields and reports that they don't know.
+//!
+//! A node usually tells only what it has seen itself, or a conclusion would circle for ever. Just after
+//! a node has joined, it also passes on what it was told. So a conclusion outlasts the replacement of
+//! all nodes, even if its sender is cut off meanwhile.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +21,8 @@ use crate::sender::replica_values::ReplicaValues;
 use crate::sender::replica_values::saved::SavedValue;
 
 const VERSION: u64 = 1;
+/// This covers several reports, since a datagram can be lost.
+const HEARSAY_PASSED_ON_FOR: Millis = Millis(20_000);
 
 /// The evidence about all groups. A request's group may not exist yet when its sender is determined.
 #[derive(Debug, Default)]
@@ -25,6 +31,14 @@ pub struct Values {
     pub groups: GroupValues,
     /// The scrapers of each group that has several seats, as its leader last listed them.
     pub scrapers: BTreeMap<GroupLabels, ScraperList>,
+    node_joined_at: Option<Millis>,
+}
+
+/// Whether a node tells the conclusions that it has only been told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hearsay {
+    Withheld,
+    PassedOn,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,14 +120,23 @@ impl Values {
             replicas,
             groups: GroupValues::restored(saved.tenants, now),
             scrapers: saved.scrapers.into_iter().collect(),
+            node_joined_at: None,
         }
     }
 
+    pub fn on_node_joined(&mut self, now: Millis) {
+        self.node_joined_at = Some(now);
+    }
+
     pub fn facts(&self, now: Millis) -> Vec<Fact> {
-        let mut all = Vec::from_iter(self.groups.report().into_iter().map(Fact::ForeignTargets));
-        all.extend(
-            self.replicas.save(now).into_iter().filter(|it| !it.is_hearsay).map(Fact::ReplicaValue),
-        );
+        let hearsay = match self.node_joined_at {
+            Some(at) if now.since(at) < HEARSAY_PASSED_ON_FOR => Hearsay::PassedOn,
+            _ => Hearsay::Withheld,
+        };
+        let targets = self.groups.report(hearsay).into_iter().map(Fact::ForeignTargets);
+        let values = self.replicas.save(now).into_iter();
+        let values = values.filter(|it| !it.is_hearsay || hearsay == Hearsay::PassedOn);
+        let mut all = Vec::from_iter(targets.chain(values.map(Fact::ReplicaValue)));
         for (group, ScraperList { listed_at, all: scrapers }) in &self.scrapers {
             let parts = scrapers.chunks(1).chain(scrapers.is_empty().then_some(&[][..]));
             all.extend(parts.map(|it| {

@@ -8,17 +8,21 @@ use serde::{Deserialize, Serialize};
 use super::client::{Client, Name, Standing};
 use super::{ForeignTarget, Ground, GroupValues};
 use crate::base::time::Millis;
+use crate::sender::facts::Hearsay;
 
-/// A new replica has to show only one of a group's reported targets, and these fit into a datagram.
+/// These fit into a datagram. A new replica has to show only one of a group's reported targets.
 const REPORTED_TARGETS_MAX: usize = 24;
 
 /// Some foreign targets of an established group.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct ReportedTargets {
     tenant: String,
     group: String,
     weight: u64,
     hashes: Vec<u64>,
+    /// Further targets, which another group has too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    contested: Vec<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -106,36 +110,57 @@ impl GroupValues {
         all
     }
 
-    /// Returns the foreign targets of the groups that a node could misname by counting.
-    pub fn report(&self) -> Vec<ReportedTargets> {
-        let mut groups = BTreeMap::<_, (u64, Vec<u64>)>::new();
+    /// Returns some foreign targets of each established group, for the other nodes.
+    pub fn report(&self, hearsay: Hearsay) -> Vec<ReportedTargets> {
+        let is_told = |target: &ForeignTarget| match target.ground {
+            Ground::Open => false,
+            Ground::Established => true,
+            Ground::Reported => hearsay == Hearsay::PassedOn,
+        };
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (tenant, known) in &self.tenants {
-            for (hash, it) in known.targets.iter().filter(|it| it.1.ground == Ground::Established) {
-                let (weight, hashes) = groups.entry((tenant, &it.group)).or_default();
-                *weight = it.weight.max(*weight);
-                hashes.push(*hash);
+            for (hash, target) in known.targets.iter().filter(|it| is_told(it.1)) {
+                groups.entry((tenant, &target.group)).or_default().push((*hash, target));
             }
         }
-        groups.retain(|_, (weight, hashes)| 2 * hashes.len() as u64 >= *weight);
-        let reported = groups.into_iter().map(|((tenant, group), (weight, mut hashes))| {
-            hashes.sort_unstable();
-            hashes.truncate(REPORTED_TARGETS_MAX);
-            ReportedTargets { tenant: text(tenant), group: text(group), weight, hashes }
+        let reported = groups.into_iter().map(|((tenant, group), mut targets)| {
+            let (tenant, group) = (text(tenant), text(group));
+            let mut reported = ReportedTargets { tenant, group, ..ReportedTargets::default() };
+            reported.weight = targets.iter().map(|it| it.1.weight).max().unwrap_or_default();
+            targets.sort_unstable_by_key(|it| it.0);
+            for (hash, target) in targets.into_iter().take(REPORTED_TARGETS_MAX) {
+                match target.contested_at {
+                    Some(_) => reported.contested.push(hash),
+                    None => reported.hashes.push(hash),
+                }
+            }
+            reported
         });
         reported.collect()
     }
 
     pub fn on_reported(&mut self, reported: ReportedTargets, now: Millis) {
-        let ReportedTargets { tenant, group, weight, hashes } = reported;
+        let ReportedTargets { tenant, group, weight, hashes, contested } = reported;
         self.sweep(now);
         let (targets, group) =
             (&mut self.tenants.entry(name(tenant)).or_default().targets, name(group));
-        for hash in hashes {
-            if targets.get(&hash).is_none_or(|it| it.ground != Ground::Established) {
-                let (group, ground) = (group.clone(), Ground::Reported);
-                let target =
-                    ForeignTarget { group, weight, ground, contested_at: None, heard_at: now };
-                self.entries += usize::from(targets.insert(hash, target).is_none());
+        let contested = contested.into_iter().map(|it| (it, Some(now)));
+        for (hash, contested_at) in hashes.into_iter().map(|it| (it, None)).chain(contested) {
+            // The exporters of two clusters may have one name, and reach different nodes.
+            let known = targets.get_mut(&hash).filter(|it| it.ground != Ground::Open);
+            let contested_here = known
+                .as_ref()
+                .and_then(|it| if it.group == group { it.contested_at } else { Some(now) });
+            match known {
+                // Two nodes that took over each other's doubt would never end it.
+                Some(own) if own.ground == Ground::Established => own.contested_at = contested_here,
+                _ => {
+                    let (group, ground) = (group.clone(), Ground::Reported);
+                    let contested_at = contested_at.or(contested_here);
+                    let target =
+                        ForeignTarget { group, weight, ground, contested_at, heard_at: now };
+                    self.entries += usize::from(targets.insert(hash, target).is_none());
+                }
             }
         }
     }

@@ -207,6 +207,48 @@ fn a_restart_keeps_each_senders_group() {
     assert!((0..written.len()).all(|end| Saved::parse(&written.as_bytes()[..end]).is_none()));
 }
 
+/// Returns a node whose client at `address` has established `group`, and has an exporter's `db`.
+fn node_with(group: &str, address: u32) -> Values {
+    let mut node = Values::default();
+    for now in [0, 30_000, 60_000, 130_000] {
+        let requests = format!("{group}+123456789 db");
+        Line { now, ..Line::at(address) }.send(&mut node.groups, &requests);
+    }
+    node
+}
+
+fn tell(from: &Values, to: &mut Values, now: u64) {
+    for fact in from.facts(Millis(now)) {
+        let sent = serde_json::to_string(&fact).expect("it can be written");
+        to.on_fact(serde_json::from_str(&sent).expect("it can be read"), Millis(now));
+    }
+}
+
+#[test]
+fn a_node_passes_on_what_it_was_told_only_just_after_another_has_joined() {
+    let mut second = Values::default();
+    tell(&node_with("east", 1), &mut second, 130_000);
+    second.on_node_joined(Millis(200_000));
+    for (now, expected) in [(201_000, "east"), (260_000, "db")] {
+        let mut third = Values::default();
+        tell(&second, &mut third, now);
+        assert_eq!(Line { now, ..Line::at(1) }.send(&mut third.groups, "db"), expected);
+    }
+}
+
+#[test]
+fn an_exporter_that_two_clusters_have_leads_to_neither_on_any_node() {
+    let now = 130_000;
+    let (mut east, west) = (node_with("east", 1), node_with("west", 2));
+    let (mut told_by_both, mut told_by_one) = (Values::default(), Values::default());
+    [&east, &west].into_iter().for_each(|it| tell(it, &mut told_by_both, now));
+    tell(&west, &mut east, now);
+    tell(&east, &mut told_by_one, now);
+    for mut node in [east, told_by_both, told_by_one] {
+        assert_eq!(Line { now, ..Line::at(3) }.send(&mut node.groups, "db"), "");
+    }
+}
+
 #[test]
 fn a_tenant_with_ever_new_clients_costs_no_other_its_evidence() {
     let (values, good) = (&mut GroupValues::default(), Line { tenant: "good", ..Line::at(1) });

@@ -20,7 +20,7 @@ pub struct SavedValue {
     server: Option<(Vec<String>, Ground)>,
     /// The value has come with no target's series, as a ruler's does.
     is_of_rules: bool,
-    /// This process has not seen the value itself, and so does not vouch for it to other nodes.
+    /// This process has not seen the value itself.
     #[serde(skip)]
     pub is_hearsay: bool,
 }

@@ -114,14 +114,8 @@ fn seeds_that_have_broken_a_law_keep_it() {
     assert_pinned(&[Plan::of(179_921_400_000_668)], run);
     // A shard returns just as the leader changes, and the new one dies before it has measured the gap.
     assert_pinned(&[Plan::of(179_941_552_800_227)], run);
-}
-
-/// A known limit, found in one of 500 unseen seeds. The server's first request to the new nodes has
-/// only an exporter's series, and no node remembers whose that exporter is.
-#[test]
-fn a_server_that_was_cut_off_while_all_nodes_were_replaced_can_reach_a_wrong_group() {
-    let breach = run(&Plan::of(179_941_552_800_334)).expect_err("the limit is not mended");
-    assert!(breach.contains("law 1: source 'k8s-0' in group 'db1'"), "{breach}");
+    // Both nodes are replaced while a server is cut off, which then sends only an exporter's series.
+    assert_pinned(&[Plan::of(179_941_552_800_334)], run);
 }
 
 #[test]

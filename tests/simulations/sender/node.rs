@@ -467,6 +467,10 @@ impl Node {
         let _ = self.member.as_mut().map(|it| it.on_datagram(stamp, payload, now));
     }
 
+    pub fn on_node_joined(&self) {
+        self.ledgers.context.values.all.lock_blocking().on_node_joined(self.moment().now);
+    }
+
     /// Takes in what another node tells in its reports.
     pub fn on_report(&self, other: &Node) {
         for fact in other.ledgers.context.values.all.lock_blocking().facts(other.moment().now) {

@@ -223,6 +223,7 @@ impl World {
                 let files = self.files.take().filter(|_| plan.nodes == 1);
                 nodes[place] =
                     Some(Node::start((place, plan.nodes), self.rules.clone(), files, *now));
+                nodes.iter().flatten().for_each(Node::on_node_joined);
                 self.judge.on_node_change(*now);
             }
         }
