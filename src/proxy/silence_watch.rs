@@ -11,8 +11,10 @@ use crate::election::group_state::{GroupState, Naming, Retention, Silence};
 use crate::election::group_view::NodeRole;
 use crate::election::source::{Certainty, GroupName};
 use crate::incidents::assumptions::Ground;
+use crate::incidents::finding::GroupLabels;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::registry::LedgerRegistry;
+use crate::sender::dropped_groups::Fate;
 use crate::sender::facts::Values;
 use crate::sender::group_values::TARGETS_SHOWN_AFTER;
 
@@ -21,13 +23,16 @@ use crate::sender::group_values::TARGETS_SHOWN_AFTER;
 const EVICTED_PARTS: usize = 4;
 /// Two ticks can convert the same moment to slightly different Unix times.
 const CLOCKS_DRIFT_MAX: Millis = Millis(1_000);
+/// A request that came before its group was dropped may reach another node this much later.
+const DROP_LAG_MAX: Millis = Millis(5_000);
 
 /// The last activity of one group, which outlasts its sources.
 #[derive(Debug, Default)]
 pub struct SilenceWatch {
+    /// `None` if this process knows the group only from a file or from another node's claim.
     heard_at: Option<Millis>,
+    watched_since: Option<Millis>,
     has_sent_metrics: bool,
-    first_heard_at: Option<Millis>,
     /// The best of all requests to the group. That of a named group which another node has led is certain.
     certainty: Option<Certainty>,
 }
@@ -47,12 +52,12 @@ impl SilenceWatch {
                 self.certainty = self.certainty.max(source.certainty());
             }
         }
-        let since = *self.heard_at.get_or_insert(at.now);
+        let watched_since = *self.watched_since.get_or_insert(self.heard_at.unwrap_or(at.now));
+        let since = watched_since.max(self.heard_at.unwrap_or_default());
         let leads = group.view().role == NodeRole::Leader;
         // A follower does not hear all sources, but it sees the leader's low mark move.
         is_silent &= leads || group.marks.inherited_tracked_since.time() <= at.unix_at(since);
-        let first_heard_at = *self.first_heard_at.get_or_insert(since);
-        let heard_for = since.since(first_heard_at);
+        let heard_for = since.since(watched_since);
         let follows = matches!(group.view().role, NodeRole::Relay(_) | NodeRole::Mirror);
         // The default group is also where a leader puts what it can't attribute.
         if follows && !group.name.group.is_empty() {
@@ -68,7 +73,7 @@ impl SilenceWatch {
         if is_foreign && group.naming() != Naming::OfTargets {
             let (labels, losses) = (group.name.labels(), &ledgers.context.losses);
             // Its senders were not silent: they had moved on to their own groups.
-            let began = at.unix_at(first_heard_at).before(CLOCKS_DRIFT_MAX);
+            let began = at.unix_at(watched_since).before(CLOCKS_DRIFT_MAX);
             losses.withdraw_silences_since(&labels, began, at.unix_now);
             // Those groups may have stored the same round, or the next one.
             losses.assumptions.expect_rejections(labels, Ground::ForeignGroup, [at.unix_now; 2]);
@@ -91,6 +96,9 @@ impl SilenceWatch {
             (false, false) => Naming::Confirmed,
         });
         if is_silent && group.naming() != Naming::Confirmed {
+            return drop_group(&ledgers.context, group, at);
+        }
+        if is_silent && self.was_dropped(group, &ledgers.context, at) {
             return ledgers.context.groups.retire(group);
         }
         let has_ledger = ledgers.status(group).series > 0 || leads && group.progress().is_some();
@@ -103,6 +111,45 @@ impl SilenceWatch {
         };
         let is_missed = is_silent && (has_ledger || self.has_sent_metrics);
         group.set_silence(is_missed.then_some(Silence { since, retention }));
+    }
+
+    /// Returns whether a leader has dropped the group since this node last heard of a request.
+    fn was_dropped(&self, group: &GroupState, context: &LedgerContext, at: Moment) -> bool {
+        let values = context.values.all.try_lock();
+        let dropped_at = values.and_then(|it| it.dropped.dropped_at(&group.name.labels()));
+        let heard_at = self.heard_at.map(|it| at.unix_at(it));
+        dropped_at.is_some_and(|it| heard_at <= Some(it.after(DROP_LAG_MAX)))
+    }
+}
+
+/// Forgets a silent group for good. Its leader tells the other nodes, so that none resumes it.
+fn drop_group(context: &LedgerContext, group: &Arc<GroupState>, at: Moment) {
+    if group.view().role == NodeRole::Leader {
+        // The next tick tries again.
+        let Some(mut values) = context.values.all.try_lock() else { return };
+        let fate = Fate { at: at.unix_now.0, has_returned: false };
+        values.dropped.on_fate(group.name.labels(), fate);
+    }
+    context.groups.retire(group);
+}
+
+/// Tells the other nodes of the dropped groups that push again.
+pub fn note_returns(LedgerContext { groups, values, .. }: &LedgerContext, at: Moment) {
+    let Some(mut values) = values.all.try_lock() else { return };
+    let is_back = |labels: &GroupLabels| {
+        let group = groups.all().get(&GroupName::of_labels(labels)).cloned();
+        let group = group.filter(|it| it.view().role == NodeRole::Leader);
+        let group = group.filter(|it| it.naming() == Naming::Confirmed);
+        let seats = group.map(|it| groups.seats_of(&it)).unwrap_or_default();
+        let mut sources = seats.iter().flat_map(|it| it.sources().all.clone());
+        sources.any(|it| it.is_live() && it.certainty() > Some(Certainty::Guessed))
+    };
+    let dropped = values.dropped.fates().filter(|it| !it.1.has_returned);
+    let returned = dropped.filter(|it| is_back(it.0)).map(|(group, it)| (group.clone(), it.at));
+    for (group, dropped_at) in Vec::from_iter(returned) {
+        // The clock of the node that has dropped it may be ahead.
+        let fate = Fate { at: at.unix_now.0.max(dropped_at), has_returned: true };
+        values.dropped.on_fate(group, fate);
     }
 }
 
@@ -131,8 +178,9 @@ pub fn free_memory(ledgers: &LedgerRegistry) {
 
 /// Forgets the groups that an operator has retired, on any node, unless they have pushed since.
 /// After a day a lost group counts as retired too.
-pub fn forget_retired(LedgerContext { groups, losses, values, .. }: &LedgerContext, at: Moment) {
-    values.all.try_lock().iter_mut().for_each(|it| it.forget_scrapers(at.unix_now));
+pub fn forget_retired(context: &LedgerContext, at: Moment) {
+    let LedgerContext { groups, losses, values, .. } = context;
+    values.all.try_lock().iter_mut().for_each(|it| it.expire(at.unix_now));
     groups.forget_lost(|it| at.now.since(it.sources.since) >= STANDBY_REMEMBERED);
     for (labels, retired_at) in losses.retirements() {
         let name = GroupName::of_labels(&labels);
@@ -141,7 +189,7 @@ pub fn forget_retired(LedgerContext { groups, losses, values, .. }: &LedgerConte
         let group = groups.all().get(&name).cloned();
         if let Some(group) = group.filter(|it| it.silence().is_some_and(|it| is_retired(it.since)))
         {
-            groups.retire(&group);
+            drop_group(context, &group, at);
         }
         losses.end_retired_silence(&labels, retired_at);
     }

@@ -177,6 +177,7 @@ impl Ticker {
         }
         if is_tick {
             silence_watch::forget_retired(&self.ledgers.context, at);
+            silence_watch::note_returns(&self.ledgers.context, at);
             silence_watch::free_memory(&self.ledgers);
             self.groups.forget_unused();
             self.ledgers.forget_unused();

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::limits::{GROUPS_MAX, SOURCES_MAX, STANDBY_REMEMBERED};
 use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::finding::GroupLabels;
+use crate::sender::dropped_groups::{DroppedGroups, Fate};
 use crate::sender::group_values::GroupValues;
 use crate::sender::group_values::saved::{ReportedTargets, SavedTenant};
 use crate::sender::replica_values::ReplicaValues;
@@ -31,6 +32,7 @@ pub struct Values {
     pub groups: GroupValues,
     /// The scrapers of each group that has several seats, as its leader last listed them.
     pub scrapers: BTreeMap<GroupLabels, ScraperList>,
+    pub dropped: DroppedGroups,
     node_joined_at: Option<Millis>,
 }
 
@@ -84,6 +86,7 @@ pub enum Fact {
     ReplicaValue(SavedValue),
     /// A list with at most one of its entries.
     Scraper(GroupLabels, ScraperList),
+    DroppedGroup(GroupLabels, Fate),
 }
 
 impl Saved {
@@ -120,7 +123,7 @@ impl Values {
             replicas,
             groups: GroupValues::restored(saved.tenants, now),
             scrapers: saved.scrapers.into_iter().collect(),
-            node_joined_at: None,
+            ..Values::default()
         }
     }
 
@@ -143,6 +146,7 @@ impl Values {
                 Fact::Scraper(group.clone(), ScraperList { listed_at: *listed_at, all: it.into() })
             }));
         }
+        all.extend(self.dropped.fates().map(|(group, it)| Fact::DroppedGroup(group.clone(), *it)));
         all
     }
 
@@ -151,6 +155,7 @@ impl Values {
             Fact::ForeignTargets(targets) => self.groups.on_reported(targets, now),
             Fact::ReplicaValue(label) => self.replicas.adopt(label, now),
             Fact::Scraper(group, list) => self.on_scrapers(group, list),
+            Fact::DroppedGroup(group, fate) => self.dropped.on_fate(group, fate),
         }
     }
 
@@ -168,8 +173,9 @@ impl Values {
         }
     }
 
-    /// Forgets the lists that no leader has renewed for a day.
-    pub fn forget_scrapers(&mut self, now: UnixMillis) {
+    /// Forgets the lists that no leader has renewed for a day, and the groups dropped long ago.
+    pub fn expire(&mut self, now: UnixMillis) {
+        self.dropped.expire(now);
         self.scrapers.retain(|_, it| it.listed_at > now.before(STANDBY_REMEMBERED).0);
     }
 }

@@ -8,7 +8,7 @@
 //! * [`connection`]: combines these into the [`claim`] of each request on one connection.
 //! * [`seating`]: the seat of a source. [`silent_seats`](crate::ledger::reports::silent_seats) ends
 //!   seats, and [`shard_series`](crate::ledger::shard_series) gives labels back.
-//! * [`facts`]: the conclusions that a restart and the other nodes inherit.
+//! * [`facts`]: the conclusions that a restart and the other nodes inherit, and the [`dropped_groups`].
 //! * [`io`]: shares the evidence among the cores, and registers the source in its group.
 //!
 //! # The laws
@@ -29,6 +29,7 @@ pub mod attribution;
 pub mod claim;
 pub mod connection;
 pub mod doubt;
+pub mod dropped_groups;
 pub mod facts;
 pub mod group_values;
 pub mod identity;

@@ -143,6 +143,20 @@ fn two_nodes(storage: &Storage, change: fn(&mut Cli)) -> [Rig; 2] {
 }
 
 #[test]
+fn a_retired_group_does_not_return_with_the_next_leader() {
+    let storage = Storage::start(|_| Verdict::take());
+    let [leader, other] = two_nodes(&storage, soon_lost);
+    play(&mut Server::pair(&leader, now_ms()), 0..1);
+    await_silence(&leader);
+    assert_eq!(leader.ctl(&["retire"]).0, Some(0));
+    let values = other.proxy.running.admin_state.ledgers.context.values.clone();
+    until("the other node is told", || values.all.lock_blocking().dropped.fates().count() == 1);
+    leader.stop();
+    until("it has taken the lead", || other.proxy.count(Counter::LeadChanges) > 0);
+    until("the group is gone", || other.status()["groups"] == serde_json::json!([]));
+}
+
+#[test]
 fn a_replica_is_up_since_the_same_time_after_a_takeover() {
     let storage = Storage::start(|_| Verdict::take());
     let [leader, other] = two_nodes(&storage, never_lost);
