@@ -191,6 +191,7 @@ fn source(
         id: source.id,
         name: source.name_without_port.clone(),
         last_heard: presence.last_heard,
+        heard_for: source.heard_for(),
         is_lost: source.is_lost(now),
         is_live: source.is_live(),
         live_since: source.live_since(),

@@ -13,6 +13,7 @@ use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::tracker::QUIET;
 use crate::ledger::reports::silent_seats::SilentSeat;
 use crate::sender::doubt::{Doubt, shown};
+use crate::sender::group_values::TARGETS_SHOWN_AFTER;
 
 pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
     let Snapshot { seats, lost_groups, time, .. } = snapshot;
@@ -61,8 +62,14 @@ pub fn notes(snapshot: &Snapshot) -> impl Iterator<Item = String> {
 /// A source that is still expected back may have been a shard, too.
 fn may_be_shard(source: &Source, seat: &Seat) -> bool {
     let is_expected = source.is_live && source.certainty.is_none();
+    let is_guessed = match source.certainty {
+        Some(Certainty::Guessed) => true,
+        // Only the node that relays for its server may learn that it is named after an exporter's value.
+        Some(Certainty::Provisional) => source.heard_for < TARGETS_SHOWN_AFTER,
+        _ => false,
+    };
     source.targets_fate != TargetsFate::Unwatched
-        || (is_expected || source.certainty == Some(Certainty::Guessed)) && seat.has_other_seats
+        || (is_expected || is_guessed) && seat.has_other_seats
 }
 
 /// Reports that none of the group's sources pushes any more. Only the leader sees all of them.

@@ -47,6 +47,7 @@ fn healthy(now: u64) -> Snapshot {
         last_heard: second(now),
         is_lost: false,
         is_live: true,
+        heard_for: second(NOW - 1),
         live_since: Some(second(1)),
         is_refused: false,
         certainty: None,

@@ -185,6 +185,8 @@ pub struct Source {
     pub name: Arc<str>,
     /// 0 if it has pushed nothing yet.
     pub last_heard: Millis,
+    /// The time between its first and its last request.
+    pub heard_for: Millis,
     pub is_lost: bool,
     pub is_live: bool,
     pub live_since: Option<Millis>,

@@ -99,6 +99,8 @@ pub struct SourceState {
     lost_at: AtomicU64,
     /// Since when the ticker has found the source live without a break; 0 while it has not.
     live_since: AtomicU64,
+    /// When the ticker first found the source live; 0 until then.
+    first_live_at: AtomicU64,
     /// The source's shortest scrape interval; 0: not known.
     interval: AtomicU64,
     /// The seat that the source belongs to has been determined.
@@ -214,6 +216,7 @@ impl SourceState {
             inherited: ArcSwapOption::empty(),
             lost_at: AtomicU64::new(0),
             live_since: AtomicU64::new(0),
+            first_live_at: AtomicU64::new(0),
             interval: AtomicU64::new(0),
             is_placed: AtomicBool::new(false),
             certainty: AtomicCell::new(None),
@@ -483,6 +486,9 @@ impl SourceState {
         // Relaxed: it has one writer, and guards no other data. Read first: the cache line is shared.
         if is_live != (self.live_since.load(Ordering::Relaxed) > 0) {
             self.live_since.store(if is_live { now.0 } else { 0 }, Ordering::Relaxed);
+            if self.first_live_at.load(Ordering::Relaxed) == 0 {
+                self.first_live_at.store(now.0, Ordering::Relaxed);
+            }
             self.bell.ring_for(Duty::Ledger);
         }
     }
@@ -491,6 +497,12 @@ impl SourceState {
     pub fn live_since(&self) -> Option<Millis> {
         // Relaxed: see `on_checked`.
         Some(Millis(self.live_since.load(Ordering::Relaxed))).filter(|it| it.0 > 0)
+    }
+
+    /// Returns the time between the source's first and last request to this process.
+    pub fn heard_for(&self) -> Millis {
+        // Relaxed: see `on_checked`.
+        self.presence().last_heard.since(Millis(self.first_live_at.load(Ordering::Relaxed)))
     }
 
     /// Returns whether the source has been back for less than `delay`.
