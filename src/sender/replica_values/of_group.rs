@@ -37,6 +37,8 @@ use crate::wire::remote_write::replica_labels::{ReplicaValue, Tally};
 const COMPARED_MAX: usize = 32;
 /// A server has shown its own value at most this long after two servers have sent a target's.
 const WITNESS_WITHIN: Millis = Millis(30_000);
+/// A server has sent an `up` this long after its first series, on the evidence's coarse clock.
+const FIRST_UP_WITHIN: Millis = Millis(20_000);
 /// A doubt is renewed only this often, because each change takes a lock.
 const DOUBT_RENEWED_EVERY: Millis = Millis(60_000);
 
@@ -77,6 +79,7 @@ impl ValuesOfGroup {
         let mut disproved = Vec::from_iter(were_senders.cloned());
         self.note_twins(&scraping);
         scraping.iter().for_each(|value| self.review(value, &scraping, context));
+        self.review_without_up(tallies, client, context);
         let connection = context.connection.filter(|value| !self.is_series_label(value));
         let (main, certainty) = self.find_main(tallies, client, connection, context);
         let mut senders = vec![main];
@@ -189,6 +192,36 @@ impl ValuesOfGroup {
                 self.set_server(value, Some((&server, ground)));
                 // Before there was a second client, the server's value may have passed for scraped.
                 self.set_server(&server, None);
+            }
+        }
+    }
+
+    /// Finds the values of a large exporter that never share a request with their server's. If one of
+    /// them came first, it has passed for a sender, and has made its connection look like a balancer's.
+    fn review_without_up(
+        &mut self,
+        tallies: &[&Tally],
+        client: ClientId,
+        context: &SenderContext<'_>,
+    ) {
+        let is_of_exporter = |tally: &&Tally| {
+            let known = &self.values[&tally.value];
+            let is_overdue = context.now.since(known.first_heard_at) >= FIRST_UP_WITHIN;
+            known.has_target && !known.has_up() && is_overdue
+        };
+        // A single value may be that of a server which sends no `up`.
+        if (context.kind, context.pooling) != (ClientKind::Prometheus, Pooling::Seen)
+            || tallies.len() < 2
+            || !tallies.iter().all(is_of_exporter)
+        {
+            return;
+        }
+        let senders = self.senders_at(client, context.now).into_iter();
+        let scraping = senders.filter(|it| self.values[*it].has_up_from(client));
+        let Some(server) = scraping.min_by_key(|it| it.name()).cloned() else { return };
+        for Tally { value, .. } in tallies {
+            if !self.is_series_label(value) {
+                self.set_server(value, Some((&server, Ground::NoUp)));
             }
         }
     }
