@@ -116,6 +116,19 @@ fn seeds_that_have_broken_a_law_keep_it() {
     assert_pinned(&[Plan::of(179_941_552_800_227)], run);
     // Both nodes are replaced while a server is cut off, which then sends only an exporter's series.
     assert_pinned(&[Plan::of(179_941_552_800_334)], run);
+    let seeds = [
+        10,  // The next leader resumes a group that was named after an exporter's value.
+        140, // A real group is dropped in its first round, returns, and then has to be missed.
+        26,  // Only the follower learns that a source was named after an exporter's value.
+        51, 176, // One of an exporter's values never shares a request with its server's.
+    ];
+    assert_pinned(&seeds.map(Plan::with_nodes_replaced_in_an_outage), run);
+}
+
+#[test]
+fn a_server_that_was_cut_off_while_all_nodes_were_replaced_keeps_its_place() {
+    let run_seed = |seed| run(&Plan::with_nodes_replaced_in_an_outage(seed));
+    SEEDS.assert_all_hold(SEEDS_OF_ALL_TESTS / 12, run_seed);
 }
 
 #[test]

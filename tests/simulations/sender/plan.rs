@@ -210,6 +210,41 @@ impl Plan {
         Plan { seed, order: seed, nodes, queues, batch, targets, pods, lag_ms, ..Plan::plain() }
     }
 
+    /// Both nodes are replaced while a shard is cut off. Its first request afterwards is small, and may
+    /// have only series with a value of their own.
+    pub fn with_nodes_replaced_in_an_outage(seed: u64) -> Plan {
+        use OwnValues::{Exporter, None, Targets};
+        let Plan { clusters, shards, replicas, has_rules, targets, .. } = Plan::of(seed);
+        let dice = &mut Dice::new(!seed);
+        let (own_replica, own_cluster) =
+            dice.one_of(&[(None, Exporter), (None, Targets(2)), (Exporter, None)]);
+        let cut_off = dice.between(170, 200);
+        let first = cut_off + dice.between(10, 60);
+        let events = vec![
+            (cut_off, Event::ShardIsCutOff { shard: 0, seconds: 220 }),
+            (first, Event::NodeRestarts),
+            (first + dice.between(45, 80), Event::NodeRestarts),
+        ];
+        Plan {
+            seed,
+            order: seed,
+            nodes: 2,
+            has_group_labels: true,
+            clusters,
+            shards,
+            replicas,
+            has_shard_label: true,
+            has_rules,
+            targets,
+            batch: dice.between(3, 6) as usize,
+            own_replica,
+            own_cluster,
+            events,
+            seconds: 660,
+            ..Plan::plain()
+        }
+    }
+
     /// Returns the time between two generations of pods.
     pub fn pod_life_ms(&self) -> u64 {
         self.interval_ms * (4 + self.seed % 5)
