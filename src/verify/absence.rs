@@ -14,8 +14,6 @@
 //!   `absent`.
 //! * While the stored replica scrapes, a rule's result that it lacks counts as absent on purpose,
 //!   also if the rule has failed.
-//! * In one of two runs of an hour with a real pair, one sample of `ALERTS` was reported as missing,
-//!   although the storage lacked none of the promoted replica's that were compared. The cause is not known.
 
 use super::rounds::Interval;
 use super::series::{MINUTE_MS, Sample, neighbours, sample_at, within};

@@ -54,6 +54,11 @@ impl Paired {
         }
     }
 
+    /// Returns whether some replica has taken several steps of this length in a row.
+    pub fn has_run_of(&self, interval: Interval) -> bool {
+        self.own.iter().flat_map(|it| Interval::runs(it)).any(|it| interval.is_about(it.1.0))
+    }
+
     /// Returns the interval at a time. If all replicas take longer steps there, it has just
     /// changed.
     pub fn interval_at(&self, time: i64) -> Interval {

@@ -210,10 +210,15 @@ impl Scrapes {
     ) -> bool {
         let (time, Interval(round)) = (pick.sample.time, series.interval_at(pick.sample.time));
         let [before, after] = neighbours(filled, time);
-        // A sample in the round of the stored one is none of the gap.
-        let start = before.map_or(i64::MIN, |it| it.time + round / 2 + 1).max(time - 2 * round);
-        let gap = start..after.map_or(i64::MAX, |it| it.time).min(time + 2 * round);
         let metric = series.origins[0].labels.metric();
+        // An alert comes and goes, so a long step that does not repeat is more likely a break.
+        let may_be_break = is_rule_like(metric)
+            && round > Interval::DEFAULT.0
+            && !series.has_run_of(Interval(round));
+        let reach = 2 * if may_be_break { Interval::DEFAULT.0 } else { round };
+        // A sample in the round of the stored one is none of the gap.
+        let start = before.map_or(i64::MIN, |it| it.time + round / 2 + 1).max(time - reach);
+        let gap = start..after.map_or(i64::MAX, |it| it.time).min(time + reach);
         let is_preferred_to = |other: usize| match [pick.replica, other]
             .map(|it| self.chosen_near(it, time, round))
         {

@@ -140,6 +140,33 @@ fn an_alert_is_not_pending_and_firing_at_once() {
     );
 }
 
+/// One scrape has failed for the standby alone. Five minutes later, after a failover, both replicas
+/// have the result again, and the former promoted one has it two rounds earlier.
+#[test]
+fn a_break_in_a_rules_result_is_no_interval_that_makes_the_standbys_sample_missing() {
+    for metric in ["ALERTS", "instance:down"] {
+        let mut scene = Scene::new(0..0);
+        scene.add("up job=job0 instance=y", |replica, second| {
+            Some(f64::from((replica, second) != (1, 1809)))
+        });
+        scene.add(&format!("{metric} job=job0 instance=y"), |replica, second| {
+            let is_failing = ([2100, 2120][replica]..2150).contains(&second);
+            ((replica, second) == (1, 1809) || is_failing).then_some(1.0)
+        });
+        let series = labels(&format!("__name__={metric} job=job0 instance=y"));
+        let evaluations = scene.servers.replicas.iter_mut().flat_map(|it| it.get_mut(&series));
+        evaluations.flatten().for_each(|it| it.time += 3000);
+        let failover = START + 2_090_000;
+        for (name, stored) in &mut scene.servers.storage {
+            stored.retain(|it| it.time < failover);
+            stored.extend(scene.servers.replicas[1][name].iter().filter(|it| it.time >= failover));
+        }
+        scene.job.span = START + 1_600_000..START + 2_000_000;
+        (scene.job.mode, scene.job.selection) = (Mode::Verify, Selector::of_metric(metric));
+        assert_eq!(scene.run().tally.findings(), 0, "{metric}");
+    }
+}
+
 #[test]
 fn a_name_that_only_the_standbys_rules_give_is_not_written() {
     let mut scene = Scene::new(HOLE);
