@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::base::limits::{SENDER_BACKLOG_MAX, STANDBY_REMEMBERED};
-use crate::base::time::Millis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupState, Naming, Retention, Silence};
 use crate::election::group_view::NodeRole;
 use crate::election::source::{Certainty, GroupName};
@@ -29,9 +29,10 @@ const DROP_LAG_MAX: Millis = Millis(5_000);
 /// The last activity of one group, which outlasts its sources.
 #[derive(Debug, Default)]
 pub struct SilenceWatch {
-    /// `None` if this process knows the group only from a file or from another node's claim.
     heard_at: Option<Millis>,
     watched_since: Option<Millis>,
+    /// The time of the last request itself, and not that of reading its record or expecting its source.
+    last_request: Option<UnixMillis>,
     has_sent_metrics: bool,
     /// The best of all requests to the group. That of a named group which another node has led is certain.
     certainty: Option<Certainty>,
@@ -48,6 +49,10 @@ impl SilenceWatch {
                 is_silent &= heard_at.is_none() || source.is_lost(at.now);
                 let copied_at = source.inherited().map(|it| it.inherited_at);
                 self.heard_at = self.heard_at.max(heard_at).max(copied_at);
+                let own = heard_at.filter(|_| source.certainty().is_some());
+                let recorded = source.inherited().map(|it| it.time);
+                self.last_request =
+                    self.last_request.max(own.map(|it| at.unix_at(it))).max(recorded);
                 self.has_sent_metrics |= source.has_sent_metrics();
                 self.certainty = self.certainty.max(source.certainty());
             }
@@ -98,7 +103,10 @@ impl SilenceWatch {
         if is_silent && group.naming() != Naming::Confirmed {
             return drop_group(&ledgers.context, group, at);
         }
-        if is_silent && self.was_dropped(group, &ledgers.context, at) {
+        if is_silent && let Some(dropped_at) = self.dropped_at(group, &ledgers.context) {
+            // A resumed group's sources are expected back, and their silence is listed at once.
+            let losses = &ledgers.context.losses;
+            losses.withdraw_silences_since(&group.name.labels(), dropped_at, at.unix_now);
             return ledgers.context.groups.retire(group);
         }
         let has_ledger = ledgers.status(group).series > 0 || leads && group.progress().is_some();
@@ -113,12 +121,10 @@ impl SilenceWatch {
         group.set_silence(is_missed.then_some(Silence { since, retention }));
     }
 
-    /// Returns whether a leader has dropped the group since this node last heard of a request.
-    fn was_dropped(&self, group: &GroupState, context: &LedgerContext, at: Moment) -> bool {
-        let values = context.values.all.try_lock();
-        let dropped_at = values.and_then(|it| it.dropped.dropped_at(&group.name.labels()));
-        let heard_at = self.heard_at.map(|it| at.unix_at(it));
-        dropped_at.is_some_and(|it| heard_at <= Some(it.after(DROP_LAG_MAX)))
+    /// Returns when a leader dropped the group, unless this node knows of a later request.
+    fn dropped_at(&self, group: &GroupState, context: &LedgerContext) -> Option<UnixMillis> {
+        let dropped_at = context.values.all.try_lock()?.dropped.dropped_at(&group.name.labels());
+        dropped_at.filter(|it| self.last_request <= Some(it.after(DROP_LAG_MAX)))
     }
 }
 

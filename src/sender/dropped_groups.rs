@@ -2,7 +2,8 @@
 //! target's value, and those that an operator has retired.
 //!
 //! Other nodes still have such a group's claim, and perhaps a copy of its ledger. Unless they are told,
-//! the next leader resumes the group, and reports that its replicas are silent.
+//! the next leader resumes the group, and reports that its replicas are silent. So does the next process,
+//! which finds the group in the journal.
 
 use std::collections::BTreeMap;
 

@@ -76,6 +76,8 @@ pub struct Saved {
     replica_values: Vec<SavedValue>,
     #[serde(default)]
     scrapers: Vec<(GroupLabels, ScraperList)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    dropped: Vec<(GroupLabels, Fate)>,
 }
 
 /// One conclusion, for the other nodes. It fits into a datagram.
@@ -95,7 +97,10 @@ impl Saved {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.tenants.is_empty() && self.replica_values.is_empty() && self.scrapers.is_empty()
+        self.tenants.is_empty()
+            && self.replica_values.is_empty()
+            && self.scrapers.is_empty()
+            && self.dropped.is_empty()
     }
 
     pub fn encode(&self) -> String {
@@ -112,6 +117,7 @@ impl Values {
             tenants,
             replica_values,
             scrapers: self.scrapers.clone().into_iter().collect(),
+            dropped: self.dropped.fates().map(|(group, it)| (group.clone(), *it)).collect(),
         }
     }
 
@@ -119,8 +125,11 @@ impl Values {
     pub fn restored(saved: Saved, now: Millis) -> Values {
         let mut replicas = ReplicaValues::default();
         saved.replica_values.into_iter().for_each(|it| replicas.adopt(it, now));
+        let mut dropped = DroppedGroups::default();
+        saved.dropped.into_iter().for_each(|(group, fate)| dropped.on_fate(group, fate));
         Values {
             replicas,
+            dropped,
             groups: GroupValues::restored(saved.tenants, now),
             scrapers: saved.scrapers.into_iter().collect(),
             ..Values::default()

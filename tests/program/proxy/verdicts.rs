@@ -157,6 +157,25 @@ fn a_retired_group_does_not_return_with_the_next_leader() {
 }
 
 #[test]
+fn a_retired_group_does_not_return_from_the_journal() {
+    let (storage, folder) = (Storage::start(|_| Verdict::take()), Folder::new());
+    let with_hold_dir = |cli: &mut Cli| {
+        soon_lost(cli);
+        cli.hold_dir = Some(folder.path().join("hold").display().to_string());
+    };
+    let rig = rig_with(&storage, with_hold_dir);
+    play(&mut Server::pair(&rig, now_ms()), 0..1);
+    await_silence(&rig);
+    assert_eq!(rig.ctl(&["retire"]).0, Some(0));
+    until("it is gone", || rig.status()["groups"] == serde_json::json!([]));
+    rig.stop();
+
+    let rig = rig_with(&storage, with_hold_dir);
+    until("it is gone again", || rig.status()["groups"] == serde_json::json!([]));
+    until("all is well", || rig.status()["wrong"] == serde_json::json!([]));
+}
+
+#[test]
 fn a_replica_is_up_since_the_same_time_after_a_takeover() {
     let storage = Storage::start(|_| Verdict::take());
     let [leader, other] = two_nodes(&storage, never_lost);
