@@ -93,6 +93,7 @@ pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Mome
             silent_since: seat.silence().map(|it| it.since),
             is_silent_with_group: first.silence().is_some() && !seat.is_taken_over(),
             has_other_seats: parents.contains(&first.name),
+            has_group_labels: settings.has_group_labels,
             lost_standby: seat.lost_standby(),
             flapping: seat.seat_history().flapping(now),
             replica_notes: Arc::clone(&seat.replica_notes()),

@@ -62,12 +62,11 @@ pub fn notes(snapshot: &Snapshot) -> impl Iterator<Item = String> {
 /// A source that is still expected back may have been a shard, too.
 fn may_be_shard(source: &Source, seat: &Seat) -> bool {
     let is_expected = source.is_live && source.certainty.is_none();
-    let is_guessed = match source.certainty {
-        Some(Certainty::Guessed) => true,
-        // Only the node that relays for its server may learn that it is named after an exporter's value.
-        Some(Certainty::Provisional) => source.heard_for < TARGETS_SHOWN_AFTER,
-        _ => false,
-    };
+    // Only the node that relays for its server may learn that it is named after an exporter's value.
+    let is_of_first_round = seat.has_group_labels
+        && source.certainty.is_some()
+        && source.heard_for < TARGETS_SHOWN_AFTER;
+    let is_guessed = source.certainty == Some(Certainty::Guessed) || is_of_first_round;
     source.targets_fate != TargetsFate::Unwatched
         || (is_expected || is_guessed) && seat.has_other_seats
 }

@@ -71,6 +71,7 @@ fn healthy(now: u64) -> Snapshot {
         silent_since: None,
         is_silent_with_group: false,
         has_other_seats: false,
+        has_group_labels: false,
         lost_standby: None,
         flapping: None,
         replica_notes: Arc::default(),

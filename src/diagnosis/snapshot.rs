@@ -155,6 +155,8 @@ pub struct Seat {
     /// All seats of the group are silent, and no other seat has taken this one's targets.
     pub is_silent_with_group: bool,
     pub has_other_seats: bool,
+    /// With `--group-labels`, the node that a sender reaches names its sources, and not the leader.
+    pub has_group_labels: bool,
     pub lost_standby: Option<Arc<LostStandby>>,
     pub flapping: Option<SeatFlapping>,
     pub replica_notes: Arc<Vec<ReplicaNote>>,

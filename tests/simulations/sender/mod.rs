@@ -117,10 +117,16 @@ fn seeds_that_have_broken_a_law_keep_it() {
     // Both nodes are replaced while a server is cut off, which then sends only an exporter's series.
     assert_pinned(&[Plan::of(179_941_552_800_334)], run);
     let seeds = [
-        10,  // The next leader resumes a group that was named after an exporter's value.
-        140, // A real group is dropped in its first round, returns, and then has to be missed.
-        26,  // Only the follower learns that a source was named after an exporter's value.
-        51, 176, // One of an exporter's values never shares a request with its server's.
+        // The next leader resumes a group that was named after an exporter's value.
+        10,
+        // A real group is dropped in its first round, returns, and then has to be missed.
+        140,
+        // Only the follower learns that a source was named after an exporter's value.
+        26,
+        179_942_700_000_090,
+        // One of an exporter's values never shares a request with its server's.
+        51,
+        176,
     ];
     assert_pinned(&seeds.map(Plan::with_nodes_replaced_in_an_outage), run);
 }
