@@ -87,6 +87,7 @@ pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Mome
             name: seat.name.clone(),
             parent: seat.parent_group.clone(),
             role: view.role,
+            followed_at: first.followed_at(),
             promoted: view.promoted.map(|it| it.source),
             sources: sources.all.iter().map(|it| source(it, promoted, endpoints, now)).collect(),
             is_confirmed: first.naming() == Naming::Confirmed,

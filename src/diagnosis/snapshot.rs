@@ -147,6 +147,8 @@ pub struct Seat {
     /// The group, if this is a further seat.
     pub parent: Option<GroupName>,
     pub role: NodeRole,
+    /// When another node last led the group.
+    pub followed_at: Option<Millis>,
     pub promoted: Option<SourceId>,
     pub sources: Vec<Source>,
     /// The group's name is known to be its senders' own, and no target's.

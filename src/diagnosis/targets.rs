@@ -14,6 +14,7 @@ use crate::election::source::SourceId;
 use crate::incidents::finding::{Finding, Timing};
 use crate::incidents::kind::{Kind, Severity};
 use crate::ledger::reports::survey::{ProblemTarget, SourceSurvey, TargetCount, TargetProblem};
+use crate::sender::group_values::TARGETS_SHOWN_AFTER;
 
 /// Placeholder for a target whose `up` series has not arrived since the problem was noticed.
 pub const UNNAMED_TARGET: &str = "a target whose name is known after its next scrape";
@@ -90,7 +91,10 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
     };
     // A new shard shares a seat with the others until its series are counted.
     let may_be_shards = seat.sources.iter().any(|it| it.is_unplaced && !it.is_lost);
-    // In a reshard it even passes for a replica of the shard that still has its targets.
+    // A follower's copy of the ledger need not have every replica's last scrape of a target.
+    let has_taken_over =
+        seat.followed_at.is_some_and(|it| time.now.since(it) < TARGETS_SHOWN_AFTER);
+    // In a reshard a new shard even passes for a replica of the shard that still has its targets.
     let live = || seat.sources.iter().filter(|it| !it.is_lost);
     let newcomers =
         live().filter(|it| it.live_since.is_some_and(|it| time.now.since(it) < RESHARD_MAX));
@@ -112,7 +116,8 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
         if worst.iter().any(|it| it.lack == TargetProblem::Unreachable) {
             return Finding { severity, ..found };
         }
-        let timing = if may_be_shards { Timing::ONLY_IF_OPEN } else { found.timing };
+        let is_uncertain = may_be_shards || has_taken_over && !is_unsteady;
+        let timing = if is_uncertain { Timing::ONLY_IF_OPEN } else { found.timing };
         Finding { severity, timing, ..found.unless_outage() }
     };
     let all = lacks(&seat.ledger.survey, |id| Some(seat.source(id)?.name.to_string()));

@@ -65,6 +65,8 @@ pub struct GroupState {
     /// Set by the first sweep for unused groups, so that a new group survives that sweep.
     survived_first_sweep: AtomicBool,
     naming: AtomicCell<Naming>,
+    /// When the ticker last found that another node leads the group; 0 if it never has.
+    followed_at: AtomicCell<Millis>,
     /// The ledger holds requests, and this node may have to send them.
     holds_requests: AtomicBool,
 }
@@ -190,6 +192,7 @@ impl GroupState {
             replica_notes: ArcSwap::default(),
             survived_first_sweep: AtomicBool::new(false),
             naming: AtomicCell::new(Naming::Confirmed),
+            followed_at: AtomicCell::default(),
             holds_requests: AtomicBool::new(false),
         }
     }
@@ -263,6 +266,14 @@ impl GroupState {
 
     pub fn naming(&self) -> Naming {
         self.naming.load()
+    }
+
+    pub fn followed_at(&self) -> Option<Millis> {
+        Some(self.followed_at.load()).filter(|it| *it > Millis(0))
+    }
+
+    pub fn on_followed(&self, now: Millis) {
+        self.followed_at.store(now);
     }
 
     pub fn set_naming(&self, naming: Naming) {
