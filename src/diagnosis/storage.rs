@@ -22,6 +22,8 @@ pub(super) const STORAGE: &str = "storage";
 const OUTAGE: &str = "outage";
 /// The verdict turns red when a request has waited so long for an endpoint. A restart is over sooner.
 const STALLED_AFTER: Millis = Millis(60_000);
+/// An attempt that has timed out is known to have failed at most so much later.
+const REPORT_LAG_MAX: Millis = Millis(5_000);
 /// A finding names so many of the senders that wait. The JSON of the endpoint has all.
 const WAITING_NAMED_MAX: usize = 2;
 
@@ -209,6 +211,16 @@ fn outage(
     if waiting.len() > WAITING_NAMED_MAX {
         found.text += ". Further requests are waiting too";
     }
+    // A replica that dies behind a balancer is waited for, and meanwhile nobody tries the storage.
+    let is_untried = |it: &&(Millis, String)| {
+        !storage.has_answered_since
+            && oldest.place == WaitingPlace::Source
+            && time.now.since(it.0) >= storage.timeout.after(REPORT_LAG_MAX)
+    };
+    found.text.extend(last.filter(is_untried).map(|it| {
+        let at = time.local(time.unix_at(it.0));
+        format!(". The last attempt was at {at}, so the storage may be back")
+    }));
     // Once the endpoint answers again, the time of waiting no longer counts against it.
     let ended = last.filter(|_| storage.has_answered_since);
     if ended.map_or(time.unix_now, |it| time.unix_at(it.0)) >= since.after(STALLED_AFTER) {
