@@ -17,7 +17,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::finding::GroupLabels;
 use crate::sender::dropped_groups::{DroppedGroups, Fate};
 use crate::sender::group_values::GroupValues;
-use crate::sender::group_values::saved::{ReportedTargets, SavedTenant};
+use crate::sender::group_values::saved::{Hearsay, ReportedTargets, SavedTenant};
 use crate::sender::replica_values::ReplicaValues;
 use crate::sender::replica_values::saved::SavedValue;
 
@@ -34,13 +34,6 @@ pub struct Values {
     pub scrapers: BTreeMap<GroupLabels, ScraperList>,
     pub dropped: DroppedGroups,
     node_joined_at: Option<Millis>,
-}
-
-/// Whether a node tells the conclusions that it has only been told.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hearsay {
-    Withheld,
-    PassedOn,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,10 +8,16 @@ use serde::{Deserialize, Serialize};
 use super::client::{Client, Name, Standing};
 use super::{ForeignTarget, Ground, GroupValues};
 use crate::base::time::Millis;
-use crate::sender::facts::Hearsay;
 
 /// These fit into a datagram. A new replica has to show only one of a group's reported targets.
 const REPORTED_TARGETS_MAX: usize = 24;
+
+/// Whether a node tells the conclusions that it has only been told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hearsay {
+    Withheld,
+    PassedOn,
+}
 
 /// Some foreign targets of an established group.
 #[derive(Default, Serialize, Deserialize)]
