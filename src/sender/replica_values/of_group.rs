@@ -21,6 +21,11 @@
 //!
 //! In doubt the label stays: duplicate series can be cleaned up, but merged series cannot be
 //! separated. The status names each [`Doubt`].
+//!
+//! # Limits
+//!
+//! If a target's `up` has a value of its own, and each replica reaches another node, that value can
+//! stay listed as a replica, and the status can say that it has no series in common with the others.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
