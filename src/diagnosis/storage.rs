@@ -3,6 +3,11 @@
 //!
 //! Each error has a `Cause`, which gives the incident its key, its headline and its advice. So a
 //! 401 after an outage is another incident, while a restart's mix of 503s and refused connections is one.
+//!
+//! # Limits
+//!
+//! Only requests show that a storage is back. If the retrying replica dies behind a balancer, the
+//! storage is called down until that replica is lost, and the outage is reported as too long.
 
 use crate::base::limits::{QUEUE_BEHIND_AFTER, REFUSALS_REPORTED_AFTER, SENDER_RETRIES_WITHIN};
 use crate::base::text::{counted, shell_word};

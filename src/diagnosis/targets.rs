@@ -2,6 +2,10 @@
 //!
 //! A standby fills those scrapes in, and in a large pair some always fail by chance. So a lack is a
 //! note until it has lasted longer than chance explains.
+//!
+//! # Limits
+//!
+//! For two minutes after a takeover, a target that a replica does not scrape opens no incident.
 
 use std::collections::BTreeMap;
 

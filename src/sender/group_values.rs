@@ -22,6 +22,13 @@
 //! 6. the value of most of its metrics, as in the time before a sender's first `up`.
 //!
 //! A request is never split, because the ledger needs each scrape together with its `up`.
+//!
+//! # Limits
+//!
+//! * Rulers that have no value of their own, and whose results have several, have had a few results
+//!   doubled or missing on a busy machine. The cause is not known.
+//! * An exporter with a value of its own has once had a round doubled, after its pair was cut off
+//!   while all nodes were replaced. The cause is not known.
 
 mod client;
 pub mod saved;
