@@ -58,6 +58,8 @@ pub struct GroupState {
     /// Set if the group has lost its last standby.
     lost_standby: ArcSwapOption<LostStandby>,
     progress: ArcSwapOption<GroupProgress>,
+    /// The progress is that of a journal, and later requests may have passed without a record.
+    may_have_progressed: AtomicBool,
     /// Set on the first seat while no source of any seat pushes.
     silence: ArcSwapOption<Silence>,
     /// Warnings about differences between the replicas.
@@ -188,6 +190,7 @@ impl GroupState {
             seat_history: ArcSwap::default(),
             lost_standby: ArcSwapOption::empty(),
             progress: ArcSwapOption::empty(),
+            may_have_progressed: AtomicBool::new(false),
             silence: ArcSwapOption::empty(),
             replica_notes: ArcSwap::default(),
             survived_first_sweep: AtomicBool::new(false),
@@ -302,7 +305,22 @@ impl GroupState {
         self.progress.load().as_deref().copied()
     }
 
+    /// Returns whether more may have been sent than the progress and the records say.
+    pub fn may_have_progressed(&self) -> bool {
+        // Relaxed, here and below: it is set before the group gets its leader.
+        self.may_have_progressed.load(Ordering::Relaxed)
+    }
+
+    /// Sets the progress from a journal's last record. A single source is soon forwarded without
+    /// records, so only another node or `--state` knows how far it has come.
+    pub fn set_recorded_progress(&self, progress: Option<GroupProgress>) {
+        let is_open = self.progress().is_none() && progress.is_some_and(|it| it.sources < 2);
+        self.set_progress(progress);
+        self.may_have_progressed.store(is_open, Ordering::Relaxed);
+    }
+
     pub fn set_progress(&self, progress: Option<GroupProgress>) {
+        self.may_have_progressed.store(false, Ordering::Relaxed);
         let before = self.progress();
         if before == progress {
             return;

@@ -118,7 +118,7 @@ impl Inheritance {
             return PriorLead::Known(Epoch::FIRST, None);
         };
         if newest.progress.map(|it| it.newest) >= seat.progress().map(|it| it.newest) {
-            seat.set_progress(newest.progress);
+            seat.set_recorded_progress(newest.progress);
         }
         let promoted = sources.all.iter().find(|it| Some(&it.name) == newest.promoted.as_ref());
         PriorLead::Known(newest.epoch, promoted.map(|source| source.heard()))

@@ -21,6 +21,9 @@ impl LedgerDriver {
     /// Continues from the progress of the previous process or leader. After hours, the senders may
     /// have written elsewhere.
     pub(super) fn resume_scrapes(&mut self, now: UnixMillis) {
+        if self.group.may_have_progressed() {
+            return self.reports.undelivered.clear();
+        }
         let newest = self
             .group
             .progress()
