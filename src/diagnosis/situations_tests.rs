@@ -357,7 +357,7 @@ const SITUATIONS: &[Situation] = &[
     ("nobody has tried a storage lately", |it| {
         it.wait(WaitingPlace::Source, NOW - 50, "answers 503: down");
         it.storages[0].last_error = Some(Arc::new((second(NOW - 40), "answers 503: down".into())));
-    }, "storage 's' is failing", &["the storage may be back"]),
+    }, "storage 's' may still be failing", &["the storage may be back"]),
     ("a storage is tried all the time", |it| it.outage(), "storage 's' is failing", &["!may be back"]),
     ("a target fails in an outage", |it| { it.outage(); it.lack(TargetProblem::Unreachable, false) },
         "storage 's' is failing (and 1 more problem)", &["unreachable"]),

@@ -4,10 +4,8 @@
 //! Each error has a `Cause`, which gives the incident its key, its headline and its advice. So a
 //! 401 after an outage is another incident, while a restart's mix of 503s and refused connections is one.
 //!
-//! # Limits
-//!
-//! Only requests show that a storage is back. If the retrying replica dies behind a balancer, the
-//! storage is called down until that replica is lost, and the outage is reported as too long.
+//! Only requests show that a storage is back. While nobody tries it, it "may still be down", and
+//! unless a later attempt fails, the outage has ended with the last one that did.
 
 use crate::base::limits::{QUEUE_BEHIND_AFTER, REFUSALS_REPORTED_AFTER, SENDER_RETRIES_WITHIN};
 use crate::base::text::{counted, shell_word};
@@ -222,9 +220,9 @@ fn outage(
             && oldest.place == WaitingPlace::Source
             && time.now.since(it.0) >= storage.timeout.after(REPORT_LAG_MAX)
     };
-    found.text.extend(last.filter(is_untried).map(|it| {
-        let at = time.local(time.unix_at(it.0));
-        format!(". The last attempt was at {at}, so the storage may be back")
+    found.unconfirmed_since = last.filter(is_untried).map(|it| time.unix_at(it.0));
+    found.text.extend(found.unconfirmed_since.map(|at| {
+        format!(". The last attempt was at {}, so the storage may be back", time.local(at))
     }));
     // Once the endpoint answers again, the time of waiting no longer counts against it.
     let ended = last.filter(|_| storage.has_answered_since);

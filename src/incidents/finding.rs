@@ -81,6 +81,8 @@ pub struct Finding {
     pub timing: Timing,
     /// When it began, if that is known better than by the first look.
     pub since: Option<UnixMillis>,
+    /// When it was last seen to be the case, if nothing has shown since then whether it still is.
+    pub unconfirmed_since: Option<UnixMillis>,
     /// Names the problem that this finding shares with its cause or its effects.
     pub problem: Option<String>,
     /// A storage's outage can make healthy senders look like this.
@@ -88,6 +90,9 @@ pub struct Finding {
     /// It keeps none of the promoted source's data from the storage.
     pub is_of_standbys: bool,
 }
+
+/// Replaces the verb of a finding that is [unconfirmed](Finding::unconfirmed_since).
+pub const UNCONFIRMED: &str = "may still be";
 
 /// The way in which `ctl` reaches a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,6 +131,7 @@ impl Kind {
             command: None,
             timing: Timing::State { grace: Millis(0) },
             since: None,
+            unconfirmed_since: None,
             reach: None,
             problem: None,
             may_follow_from_outage: false,
@@ -178,11 +184,18 @@ impl Finding {
 
     /// Returns the headline without the group, for that group's row.
     pub fn label(&self) -> String {
-        format!("{} {}", self.subject, self.predicate)
+        format!("{} {}", self.subject, self.present_predicate())
     }
 
     pub fn title(&self) -> String {
-        format!("{}{} {}", self.subject, self.place(), self.predicate)
+        format!("{}{} {}", self.subject, self.place(), self.present_predicate())
+    }
+
+    fn present_predicate(&self) -> String {
+        match self.predicate.split_once(' ').filter(|_| self.unconfirmed_since.is_some()) {
+            Some((_, rest)) => format!("{UNCONFIRMED} {rest}"),
+            None => self.predicate.into(),
+        }
     }
 
     pub fn past_title(&self) -> String {

@@ -84,6 +84,8 @@ impl Tracker {
                 self.open.insert(key, Incident { is_pausing: true, ..incident });
                 continue;
             }
+            let confirmed = incident.finding.unconfirmed_since.take();
+            incident.last = confirmed.map_or(incident.last, |it| it.max(incident.start));
             incident.end = Some(incident.last);
             news.push(News { severity: Severity::Well, line: incident.last_line() });
             self.ended.push_front(incident);
