@@ -15,22 +15,17 @@
 //! A request belongs to the first of these:
 //!
 //! 1. a value in it that its client has sent with `up`, and that is not foreign;
-//! 2. the group of its connection, unless that is pooled;
-//! 3. the one group in whose requests its target has come before;
-//! 4. its client's only group;
-//! 5. the unnamed group, if its value is foreign. The status reports that for a shared address;
-//! 6. the value of most of its metrics, as in the time before a sender's first `up`.
+//! 2. the group of its [`ruler`], if that has shown several values;
+//! 3. the group of its connection, unless that is pooled;
+//! 4. the one group in whose requests its target has come before;
+//! 5. its client's only group;
+//! 6. the unnamed group, if its value is foreign. The status reports that for a shared address;
+//! 7. the value of most of its metrics, as in the time before a sender's first `up`.
 //!
 //! A request is never split, because the ledger needs each scrape together with its `up`.
-//!
-//! # Limits
-//!
-//! * Rulers that have no value of their own, and whose results have several, have had a few results
-//!   doubled or missing on a busy machine. The cause is not known.
-//! * An exporter with a value of its own has once had a round doubled, after its pair was cut off
-//!   while all nodes were replaced. The cause is not known.
 
 mod client;
+mod ruler;
 pub mod saved;
 #[cfg(test)]
 mod tests;
@@ -291,7 +286,7 @@ fn learn(
     found
 }
 
-/// Finds the group of a request that has none of its client's own values: steps 2 to 6.
+/// Finds the group of a request that has none of its client's own values: steps 2 to 7.
 fn guess(
     client: &Client,
     targets: &ForeignTargets,
@@ -299,6 +294,9 @@ fn guess(
     connection: Option<&[u8]>,
 ) -> Found {
     let found = |group, is_unattributed| found_in(client, group, is_unattributed);
+    if let Some(group) = client.group_of_ruler() {
+        return Found { certainty: Certainty::Provisional, ..found(group, false) };
+    }
     let connection =
         connection.filter(|it| !client.is_pooled && client.targets_of_own(it).is_some());
     let known = || tallies.iter().flat_map(GroupTally::targets).filter_map(|it| targets.get(&it));

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use crate::base::limits::{SENDER_BATCH_WAIT_MAX, SENDER_LAG_MAX};
 use crate::base::time::Millis;
+use crate::sender::group_values::ruler::Ruler;
 use crate::sender::target_sample::{Scrape, TargetSample};
 use crate::wire::remote_write::group_labels::GroupTally;
 
@@ -56,6 +57,8 @@ pub struct Client {
     uncounted: Millis,
     /// No value was [counted](Standing::Counted) before this time.
     first_counted: Option<i64>,
+    /// Set while it has sent results of rules, and no `up`.
+    ruler: Option<Ruler>,
 }
 
 /// Whether a value has become a sender's own for good, so that no other can outnumber it.
@@ -119,6 +122,7 @@ impl Client {
             value.foreign_to = foreign_to.or(value.foreign_to.take());
         }
         tallies.iter().for_each(|tally| self.on_ups(tally, origin.replica));
+        self.count_results(tallies, origin);
         let Some(best) = tallies.iter().map(|it| &*it.value).max_by_key(|it| self.rank(it)) else {
             return;
         };
@@ -133,6 +137,22 @@ impl Client {
         for tally in tallies.iter().filter(|it| !it.ups.is_empty()) {
             self.review(&tally.value, tally.ups[0].1);
         }
+    }
+
+    fn count_results(&mut self, tallies: &[GroupTally], origin: &Origin<'_>) {
+        if self.first_scrape.is_some() || self.groups().next().is_some() {
+            self.ruler = None;
+        } else if self.ruler.is_some() || tallies.iter().any(|it| it.has_results) {
+            // Each count takes the lock, which a ruler with one value needs only at first.
+            if self.is_young() || self.values.len() > 1 {
+                self.ruler.get_or_insert_default().on_request(tallies, origin);
+            }
+        }
+    }
+
+    /// Returns the group of a ruler whose results have several values.
+    pub fn group_of_ruler(&self) -> Option<&[u8]> {
+        self.ruler.as_ref()?.group(self.is_pooled)
     }
 
     /// Links a value to one of the client's groups if another replica has shown its targets there.
@@ -343,6 +363,7 @@ impl Client {
             value.targets.forget_before(now.since(EXPIRY));
             now.since(value.heard_at) < EXPIRY
         });
+        self.ruler.iter_mut().for_each(|it| it.retain(|value| self.values.contains_key(value)));
         now.since(self.heard_at) < EXPIRY
     }
 

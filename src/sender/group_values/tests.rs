@@ -22,7 +22,8 @@ impl Line {
     }
 
     /// Sends requests, and returns their groups, with a `!` if unattributed. In a request, `east` is
-    /// a series of that value's target 0, and `east+12` has the `up` of its targets 1 and 2.
+    /// a series of that value's target 0, and `east+12` has the `up` of its targets 1 and 2. `east*3` is
+    /// three results of rules.
     fn send(self, values: &mut GroupValues, requests: &str) -> String {
         let mut last: Option<Found> = None;
         let groups = requests.split(", ").map(|request| {
@@ -46,13 +47,24 @@ impl Line {
 }
 
 fn tally(text: &str, now: u64) -> GroupTally {
+    if let Some((value, results)) = text.split_once('*') {
+        let series = results.parse().expect("a number");
+        return GroupTally { series, has_results: true, ..tally(value, now) };
+    }
     let (value, ups) = text.split_once('+').unwrap_or((text, ""));
     let hash = |target: char| XxHash3_64::oneshot(format!("{value} {target}").as_bytes());
     let (ups, target) = (
         ups.chars().map(|it| (hash(it), now as i64)).collect(),
         hash(ups.chars().next().unwrap_or('0')),
     );
-    GroupTally { value: value.as_bytes().into(), metrics: 1, ups, target }
+    GroupTally {
+        value: value.as_bytes().into(),
+        metrics: 1,
+        ups,
+        target,
+        has_results: false,
+        series: 1,
+    }
 }
 
 #[test]
@@ -69,6 +81,23 @@ fn a_request_belongs_to_the_value_of_most_of_its_senders_targets() {
     ] {
         assert_eq!(Line::at(1).send(&mut GroupValues::default(), requests), expected, "{requests}");
     }
+}
+
+#[test]
+fn all_results_of_a_ruler_reach_one_group_however_they_are_batched() {
+    for (requests, expected) in [
+        ("east*1 west*1, east*1, west*1, west*1 east*1", ", , , "),
+        ("east*1, west*1, east*1, west*1", "east, , , "),
+        ("east*90 db*5, db*5, east*9", "east, east, east"),
+        ("east*90, db*5, db*5 east*1", "east, east, east"),
+        // A server's rules may come before its first `up`.
+        ("east*1 db*1, east+12, db*9", ", east, east"),
+    ] {
+        assert_eq!(Line::at(1).send(&mut GroupValues::default(), requests), expected, "{requests}");
+    }
+    let pooled = Line { is_pooled: true, ..Line::at(1) };
+    let groups = pooled.send(&mut GroupValues::default(), "east*1, west*1, east*1");
+    assert_eq!(groups, "east, west, east", "these may be two rulers");
 }
 
 #[test]

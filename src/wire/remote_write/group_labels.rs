@@ -18,6 +18,8 @@ use twox_hash::{XxHash3_64, XxHash3_128};
 
 /// Within one metric, one in so many series is looked at.
 const SERIES_STRIDE: usize = 32;
+/// A rule has few results, so from the first one on, each of a request's first series is looked at.
+const RESULTS_READ_MAX: usize = 256;
 /// Limit on the values of one request. Beyond it, only those with `up` are listed, up to twice as many.
 const VALUES_MAX: usize = 32;
 /// The external labels that usually tell HA pairs apart.
@@ -39,6 +41,10 @@ pub struct GroupTally {
     pub ups: Vec<(u64, i64)>,
     /// The target of the first series.
     pub target: u64,
+    /// Some series lacks `job` or `instance`, as most results of rules do.
+    pub has_results: bool,
+    /// An estimate of the number of series.
+    pub series: u64,
 }
 
 impl GroupTally {
@@ -80,6 +86,7 @@ pub(super) struct GroupTallies<'n, 'm> {
     names: &'n [String],
     all: Vec<(Vec<&'m [u8]>, GroupTally)>,
     series: usize,
+    has_results: bool,
     last_metric: Option<&'m [u8]>,
     /// The values in the last series that was parsed, and the index of their tally. That is out of
     /// bounds if they are not counted.
@@ -92,7 +99,8 @@ pub(super) struct GroupTallies<'n, 'm> {
 impl<'n, 'm> GroupTallies<'n, 'm> {
     pub fn new(GroupLabelNames(names): &'n GroupLabelNames) -> Self {
         let (all, fields, values) = (Vec::new(), Vec::new(), vec![&b""[..]; names.len()]);
-        GroupTallies { names, all, series: 0, last_metric: None, values, current: 0, fields }
+        let (series, has_results, last_metric, current) = Default::default();
+        GroupTallies { names, all, series, has_results, last_metric, values, current, fields }
     }
 
     /// Counts the next series of `message`.
@@ -103,24 +111,31 @@ impl<'n, 'm> GroupTallies<'n, 'm> {
         series: &'m [u8],
         message: (&'m [u8], &Symbols),
     ) -> Result<(), BodyError> {
-        let is_sampled = self.series.is_multiple_of(SERIES_STRIDE);
+        // The number of series that this one stands for.
+        let weight = match self.series {
+            0 => 1,
+            ..RESULTS_READ_MAX if self.has_results => 1,
+            place if place.is_multiple_of(SERIES_STRIDE) => SERIES_STRIDE as u64,
+            _ => 0,
+        };
         self.series += 1;
         if protocol == Protocol::V1
             && let Some((metric, labels)) = leading_metric(series).filter(|it| it.0 != b"up")
         {
             let is_next_metric = self.last_metric != Some(metric);
-            if !is_next_metric && !is_sampled {
+            if !is_next_metric && weight == 0 {
                 return Ok(());
             }
             if self.has_same_fields(labels) {
                 self.last_metric = Some(metric);
                 if let Some((_, tally)) = self.all.get_mut(self.current) {
                     tally.metrics += u64::from(is_next_metric);
+                    tally.series += weight;
                 }
                 return Ok(());
             }
         }
-        self.parse(protocol, series, message)
+        self.parse(protocol, (series, weight), message)
     }
 
     /// Returns the tallies, in the order of their values' appearance.
@@ -149,7 +164,7 @@ impl<'n, 'm> GroupTallies<'n, 'm> {
     fn parse(
         &mut self,
         protocol: Protocol,
-        series: &'m [u8],
+        (series, weight): (&'m [u8], u64),
         message: (&'m [u8], &Symbols),
     ) -> Result<(), BodyError> {
         let [mut metric, mut job, mut instance] = [&b""[..]; 3];
@@ -181,6 +196,9 @@ impl<'n, 'm> GroupTallies<'n, 'm> {
         }
         if let Some((_, tally)) = self.all.get_mut(place) {
             tally.metrics += u64::from(is_next_metric);
+            tally.series += weight;
+            tally.has_results |= job.is_empty() || instance.is_empty();
+            self.has_results |= tally.has_results;
             if is_up && tally.ups.len() < UPS_MAX {
                 tally.ups.push((target(), newest_ms(protocol, series)?.unwrap_or_default()));
             }
@@ -234,6 +252,19 @@ mod tests {
     use crate::wire::remote_write::samples::SampleReader;
     use crate::wire::remote_write::series::SeriesHasher;
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+
+    #[test]
+    fn the_results_of_each_rule_count_for_all_their_values() {
+        let (mut request, names) =
+            (WriteRequestBuilder::new(), GroupLabelNames::new(&["cluster".into()]));
+        for (rule, cluster) in (0..40).flat_map(|rule| ["east", "west"].map(|it| (rule, it))) {
+            let labels = [("__name__", &*format!("sum:{rule}")), ("cluster", cluster)];
+            request.push(&labels, &[Sample { value: 1.0, timestamp_ms: 7 }]);
+        }
+        let tallies = names.tally(Protocol::V1, &request.finish()).expect("it is valid");
+        let counts = Vec::from_iter(tallies.iter().map(|it| (it.series, it.has_results)));
+        assert_eq!(counts, [(40, true); 2]);
+    }
 
     #[test]
     fn the_reader_counts_each_metric_for_its_own_values() {
