@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use crate::admin::document::{Component, Incident};
 use crate::admin::report::{Report, ReportedStorage};
 use crate::admin::state::{AdminState, source_name};
-use crate::base::time::Millis;
 use crate::election::group_view::NodeRole;
+use crate::incidents::finding::UNCONFIRMED;
 use crate::incidents::kind::{Kind, Severity};
 use crate::runtime::metrics::AnswerClass;
 use crate::upstream::endpoint::Endpoint;
@@ -57,10 +57,9 @@ pub fn replicas_up(state: &AdminState, open: &[Incident]) -> (u64, Vec<Component
     for group in state.groups.all().values().filter(|it| it.view().role == NodeRole::Leader) {
         let (tenant, name) = group.name.labels();
         let sources = group.sources();
-        let live = sources
-            .all
-            .iter()
-            .filter(|it| it.presence().last_heard > Millis(0) && !it.is_lost(now));
+        let live = sources.all.iter().filter(|it| {
+            it.last_request().is_some() && !it.is_lost(now) && it.disproof().is_none()
+        });
         for source in live {
             let role = if group.view().is_promoted(source.id) { "promoted" } else { "standby" };
             let up = Component::up(&source_name(&source.name), None, role);
@@ -130,7 +129,8 @@ pub fn storages(
     let one = |ReportedStorage { name, .. }: &ReportedStorage| {
         if let Some(incident) = open.iter().find(|it| is_fault_of(name, it)) {
             let word = incident.label.rsplit_once("' is ").map_or("failing", |it| it.1);
-            return Component::unwell(word, incident);
+            let is_unconfirmed = incident.label.contains(&format!("' {UNCONFIRMED} "));
+            return Component::unwell(if is_unconfirmed { "unknown" } else { word }, incident);
         }
         let seen = || reports().flat_map(|it| &it.storages).filter(|it| it.name == *name);
         let has_senders = |it: &Report| it.replicas_up > 0;

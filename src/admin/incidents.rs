@@ -14,7 +14,7 @@ use crate::admin::{document, snapshot};
 use crate::base::limits::FAULTS_SHOWN_MAX;
 use crate::base::text::plain;
 use crate::base::time::UnixMillis;
-use crate::diagnosis::{all, node};
+use crate::diagnosis::{all, node, senders};
 use crate::election::source::GroupName;
 use crate::incidents::finding::{Finding, Reach, Timing, line};
 use crate::incidents::kind::{Kind, Severity};
@@ -73,7 +73,9 @@ impl AdminState {
         // Locked before the look, so that an older look can't follow a newer one. A panic ends the
         // process, so nobody finds the lock poisoned.
         let mut tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut findings = all::findings(&snapshot::of(self));
+        let snapshot = snapshot::of(self);
+        tracker.hand_over(|it| senders::is_continued_elsewhere(it, &snapshot));
+        let mut findings = all::findings(&snapshot);
         if self.has_only_default_group() {
             findings.iter_mut().for_each(|it| it.text = without_default_group(&it.text));
         }

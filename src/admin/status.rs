@@ -299,6 +299,9 @@ fn why_not_promoted(
     // Round to whole seconds, so that the text does not change with every poll.
     let silence = Millis(silence.0 / 1000 * 1000);
     Some(match view.promoted {
+        _ if source.disproof().is_some() => {
+            "it is no replica here: a first request was misread".into()
+        }
         _ if !presence.connected && (is_lost || silence >= source.failover_timeout()) => {
             format!("it has no connection and has been silent for {silence}")
         }

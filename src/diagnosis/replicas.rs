@@ -9,6 +9,7 @@ use crate::diagnosis::words::{describe_group, describe_replicas};
 use crate::election::clock_offset::{ClockBasis, describe_clock_skew};
 use crate::election::group_view::Cause;
 use crate::election::replica_notes::Difference;
+use crate::election::source::Certainty;
 use crate::incidents::finding::{Finding, Timing};
 use crate::incidents::kind::Kind;
 
@@ -41,6 +42,11 @@ pub fn flapping(seat: &Seat) -> Option<Finding> {
 /// Reports that the two sources of the last failover are not replicas of each other.
 pub fn no_common_series(seat: &Seat) -> Option<Finding> {
     let [from, to] = seat.unrelated.as_ref().filter(|_| seat.is_led())?;
+    // A first round may have named either after a target's value, or after an address.
+    let is_guessed = |it: &Source| {
+        it.certainty == Some(Certainty::Guessed) && [from, to].iter().any(|name| **name == *it.name)
+    };
+    (!seat.sources.iter().any(is_guessed)).then_some(())?;
     let place = describe_group(&seat.name);
     let text = format!("senders '{from}' and '{to}' in {place} have no series in common");
     Some(Kind::NoCommonSeries.found(text).unless_outage())

@@ -8,12 +8,11 @@ use crate::diagnosis::snapshot::{Seat, Snapshot, Source, Time};
 use crate::diagnosis::words::{describe_group, describe_replicas};
 use crate::election::lost_standby::LostStandby;
 use crate::election::source::{Certainty, GroupName, TargetsFate};
-use crate::incidents::finding::Finding;
+use crate::incidents::finding::{Finding, Key};
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::tracker::QUIET;
 use crate::ledger::reports::silent_seats::SilentSeat;
 use crate::sender::doubt::{Doubt, shown};
-use crate::sender::group_values::TARGETS_SHOWN_AFTER;
 
 pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
     let Snapshot { seats, lost_groups, time, .. } = snapshot;
@@ -54,28 +53,49 @@ pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
 /// Describes the conclusions about senders that traffic can't prove, and that are usually right.
 pub fn notes(snapshot: &Snapshot) -> impl Iterator<Item = String> {
     snapshot.seats.iter().flat_map(|seat| {
-        let doubts = seat.doubts.iter().filter(|it| !it.is_fault());
+        // A replica that has to retry shows only the targets of that one request.
+        let is_held_up = seat.sources.iter().any(|it| it.is_refused);
+        let is_shown = move |it: &&Doubt| {
+            !(it.is_fault() || is_held_up && matches!(it, Doubt::SharedAddress { .. }))
+        };
+        let doubts = seat.doubts.iter().filter(is_shown);
         doubts.map(|it| format!("in {} {}", describe_group(&seat.name), it.text()))
     })
+}
+
+/// Returns whether an incident is about missing replicas of a group that this node no longer leads.
+pub fn is_continued_elsewhere(key: &Key, snapshot: &Snapshot) -> bool {
+    let Some((tenant, name)) = &key.group else { return false };
+    // A follower has closed the group's further seats.
+    let names = [&**name, name.rsplit_once('#').map_or(name, |it| it.0)];
+    let find = |name: &str| {
+        let is_it = |it: &&Seat| {
+            (&*it.name.tenant, &*it.name.group) == (tenant.as_bytes(), name.as_bytes())
+        };
+        snapshot.seats.iter().find(is_it)
+    };
+    matches!(key.kind, Kind::NothingPromoted | Kind::LostStandby)
+        && names.into_iter().find_map(find).is_some_and(|it| !it.is_led())
 }
 
 /// A source that is still expected back may have been a shard, too.
 fn may_be_shard(source: &Source, seat: &Seat) -> bool {
     let is_expected = source.is_live && source.certainty.is_none();
-    // Only the node that relays for its server may learn that it is named after an exporter's value.
-    let is_of_first_round = seat.has_group_labels
-        && source.certainty.is_some()
-        && source.heard_for < TARGETS_SHOWN_AFTER;
-    let is_guessed = source.certainty == Some(Certainty::Guessed) || is_of_first_round;
+    let is_guessed = source.certainty == Some(Certainty::Guessed);
     source.targets_fate != TargetsFate::Unwatched
         || (is_expected || is_guessed) && seat.has_other_seats
 }
 
 /// Reports that none of the group's sources pushes any more. Only the leader sees all of them.
 fn nothing_promoted(seat: &Seat, Snapshot { retirements, time, .. }: &Snapshot) -> Option<Finding> {
-    (seat.is_led() && seat.promoted.is_none()).then_some(())?;
-    let heard = seat.sources.iter().map(|it| it.last_heard).max();
-    let since = time.unix_at(heard.filter(|it| *it != Millis(0)).or(seat.silent_since)?);
+    let is_awaited = |it: &Source| it.is_only_expected && seat.silence_began.is_some();
+    (seat.is_led() && (seat.promoted.is_none() || seat.promoted_source().is_some_and(is_awaited)))
+        .then_some(())?;
+    let heard = seat.sources.iter().filter(|it| !is_awaited(it)).map(|it| it.last_heard).max();
+    let heard = heard.filter(|it| *it != Millis(0));
+    // As a follower, this node has seen only some of the requests.
+    let of_leaders = seat.silence_began.filter(|_| heard <= seat.followed_at);
+    let since = of_leaders.or_else(|| Some(time.unix_at(heard.or(seat.silent_since)?)))?;
     let group = seat.parent.as_ref().unwrap_or(&seat.name);
     retirements.iter().all(|(name, at)| name != group || *at < since).then_some(())?;
     let place = describe_group(&seat.name);
@@ -127,7 +147,7 @@ fn silent(text: String, retirable: Option<&GroupName>) -> Finding {
 /// source without a standby, for longer than a restart takes.
 fn replicas_down(seat: &Seat, time: Time) -> Vec<Finding> {
     let heard = |name: &str| {
-        let named = seat.sources.iter().filter(|it| *it.name == *name);
+        let named = seat.sources.iter().filter(|it| *it.name == *name && !it.is_only_expected);
         named.map(|it| it.last_heard).max().filter(|it| *it > Millis(0))
     };
     let down = |name: &str, since: UnixMillis| {
@@ -145,7 +165,7 @@ fn replicas_down(seat: &Seat, time: Time) -> Vec<Finding> {
         if heard(name).is_some_and(|it| it > lost.since && time.now.since(it) < QUIET) {
             continue;
         }
-        let since = heard(name).or(lost.last_heard.get(name).copied()).unwrap_or(lost.since);
+        let since = heard(name).max(lost.last_heard.get(name).copied()).unwrap_or(lost.since);
         let mut found = down(name, time.unix_at(since));
         if let Some(promoted) = seat.promoted_source().filter(|it| *it.name != **name) {
             let left = promoted.name.escape_debug();

@@ -8,13 +8,15 @@ use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::all::{findings, unready_reasons};
+use crate::diagnosis::losses::is_repairable;
+use crate::diagnosis::senders;
 use crate::diagnosis::snapshot::*;
 use crate::election::clock_offset::ClockBasis;
 use crate::election::group_view::{Cause, NodeRole};
 use crate::election::lost_standby::LostStandby;
 use crate::election::replica_notes::ReplicaNote;
 use crate::election::seat_history::SeatFlapping;
-use crate::election::source::{GroupName, SourceId, SourceName, TargetsFate};
+use crate::election::source::{Certainty, GroupName, SourceId, SourceName, TargetsFate};
 use crate::incidents::finding::Reach;
 use crate::incidents::kind::Kind;
 use crate::incidents::loss::{Loss, LossCause};
@@ -47,7 +49,7 @@ fn healthy(now: u64) -> Snapshot {
         last_heard: second(now),
         is_lost: false,
         is_live: true,
-        heard_for: second(NOW - 1),
+        is_only_expected: false,
         live_since: Some(second(1)),
         is_refused: false,
         certainty: None,
@@ -70,9 +72,9 @@ fn healthy(now: u64) -> Snapshot {
         sources: vec![source(A, "a"), source(B, "b")],
         is_confirmed: true,
         silent_since: None,
+        silence_began: None,
         is_silent_with_group: false,
         has_other_seats: false,
-        has_group_labels: false,
         lost_standby: None,
         flapping: None,
         replica_notes: Arc::default(),
@@ -330,6 +332,9 @@ const SITUATIONS: &[Situation] = &[
     ("failovers by lag", |it| it.flap(&["a", "b"], Cause::Lag), FLAPS, &["--max-lag"]),
     ("failovers by coverage", |it| it.flap(&["a", "b"], Cause::Coverage), FLAPS, &["failing scrapes", "!restart"]),
     ("one replica comes and goes", |it| it.flap(&["a"], Cause::Empty), FLAPS, &["goes down", "--health-expiry"]),
+    ("a first round had made a source of a target's value", |it| {
+        (it.seat().unrelated, it.seat().sources[1].certainty) = (Some(["b".into(), "a".into()]), Some(Certainty::Guessed));
+    }, WELL, &["!in common"]),
     ("no common series", |it| it.seat().unrelated = Some(["b".into(), "a".into()]),
         "the senders in group 'g' are not replicas of each other", &["senders 'b' and 'a'"]),
     ("a request of an unknown replica", |it| {
@@ -414,6 +419,39 @@ fn spans(change: impl Fn(&mut Snapshot, u64)) -> Vec<(i64, Option<i64>)> {
     }
     let (open, passed) = (tracker.open(), |at: UnixMillis| at.0 / 1000 - NOW as i64);
     tracker.ended().chain(&open).map(|it| (passed(it.start), it.end.map(passed))).collect()
+}
+
+#[test]
+fn an_outage_ends_with_its_last_failed_attempt_if_nobody_has_tried_for_long() {
+    let fails_again_at = |again: u64| {
+        spans(|it, passed| {
+            if passed < 90 {
+                it.wait(WaitingPlace::Source, NOW, "can't be reached: refused");
+            }
+            if (20..again).contains(&passed) {
+                it.storages[0].last_error =
+                    Some(Arc::new((second(NOW + 20), "can't be reached: refused".into())));
+            }
+        })
+    };
+    assert_eq!([120, 70].map(fails_again_at), [[(0, Some(20))], [(0, Some(89))]]);
+}
+
+#[test]
+fn replicas_that_have_to_retry_are_not_said_to_have_different_targets() {
+    let mut snapshot = healthy(NOW);
+    let client = SourceName::Named((*b"balancer").into());
+    snapshot.seat().doubts.push(Doubt::SharedAddress { client, values: Default::default() });
+    assert_eq!(senders::notes(&snapshot).count(), 1);
+    snapshot.seat().sources[1].is_refused = true;
+    assert_eq!(senders::notes(&snapshot).count(), 0);
+}
+
+#[test]
+fn a_silence_without_length_needs_no_repair() {
+    let loss = Loss::new(LossCause::Silence, String::new(), unix(NOW));
+    let listed = |from| ListedLoss { loss: Loss { from, ..loss.clone() }, is_of_agents: false };
+    assert_eq!([NOW - 60, NOW].map(|it| is_repairable(&listed(unix(it)))), [true, false]);
 }
 
 #[test]

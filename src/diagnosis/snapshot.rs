@@ -154,11 +154,11 @@ pub struct Seat {
     /// The group's name is known to be its senders' own, and no target's.
     pub is_confirmed: bool,
     pub silent_since: Option<Millis>,
+    /// The last request of a silent group, which may have reached a former leader.
+    pub silence_began: Option<UnixMillis>,
     /// All seats of the group are silent, and no other seat has taken this one's targets.
     pub is_silent_with_group: bool,
     pub has_other_seats: bool,
-    /// With `--group-labels`, the node that a sender reaches names its sources, and not the leader.
-    pub has_group_labels: bool,
     pub lost_standby: Option<Arc<LostStandby>>,
     pub flapping: Option<SeatFlapping>,
     pub replica_notes: Arc<Vec<ReplicaNote>>,
@@ -189,8 +189,8 @@ pub struct Source {
     pub name: Arc<str>,
     /// 0 if it has pushed nothing yet.
     pub last_heard: Millis,
-    /// The time between its first and its last request.
-    pub heard_for: Millis,
+    /// It has not pushed since this node took over, and `last_heard` is the time of that.
+    pub is_only_expected: bool,
     pub is_lost: bool,
     pub is_live: bool,
     pub live_since: Option<Millis>,

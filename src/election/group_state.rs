@@ -62,6 +62,8 @@ pub struct GroupState {
     may_have_progressed: AtomicBool,
     /// Set on the first seat while no source of any seat pushes.
     silence: ArcSwapOption<Silence>,
+    /// Set on the first seat from when a leader finds the group silent until a source pushes again.
+    silence_began: ArcSwapOption<UnixMillis>,
     /// Warnings about differences between the replicas.
     replica_notes: ArcSwap<Vec<ReplicaNote>>,
     /// Set by the first sweep for unused groups, so that a new group survives that sweep.
@@ -192,6 +194,7 @@ impl GroupState {
             progress: ArcSwapOption::empty(),
             may_have_progressed: AtomicBool::new(false),
             silence: ArcSwapOption::empty(),
+            silence_began: ArcSwapOption::empty(),
             replica_notes: ArcSwap::default(),
             survived_first_sweep: AtomicBool::new(false),
             naming: AtomicCell::new(Naming::Confirmed),
@@ -264,6 +267,18 @@ impl GroupState {
     pub fn set_silence(&self, silence: Option<Silence>) {
         if self.silence() != silence {
             self.silence.store(silence.map(Arc::new));
+        }
+    }
+
+    /// Returns the group's last request to any of its leaders, if it is silent.
+    pub fn silence_began(&self) -> Option<UnixMillis> {
+        self.silence_began.load().as_deref().copied()
+    }
+
+    pub fn set_silence_began(&self, began: Option<UnixMillis>) {
+        if self.silence_began() != began {
+            self.silence_began.store(began.map(Arc::new));
+            self.bell.ring_for(Duty::Ledger);
         }
     }
 

@@ -5,7 +5,7 @@
 //!
 //! # Limits
 //!
-//! Only a group's leader tracks its standbys, and a new leader starts from nothing. So if a leader
+//! Only a group's leader tracks its standbys, and the next one inherits only their losses. So if a leader
 //! and a replica die together, no node reports that replica. The alert `HighlanderNoStandby` covers
 //! that case. If three sources end one after the other, the first is never reported.
 
@@ -57,6 +57,12 @@ impl StandbyTracker {
             since: self.last_seen,
             ..LostStandby::default()
         })
+    }
+
+    /// Continues from another leader's loss. `live` has the sources that are left.
+    pub fn resume(&mut self, lost: &LostStandby, live: &BTreeSet<Arc<str>>) {
+        self.names = lost.names.iter().map(|it| it.as_str().into()).chain(live.clone()).collect();
+        self.last_seen = lost.since;
     }
 
     /// Returns whether any remembered source is missing from `live`.

@@ -8,6 +8,8 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::text::compare_names;
 
 /// `highlander_weight`: the highest weight wins. It is 0 if absent or not a number.
@@ -118,6 +120,16 @@ pub enum Certainty {
     /// The source is certain, but the value that names its group is not established yet.
     Provisional,
     Certain,
+}
+
+/// What a first request has got wrong about a source that stands for no sender.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Disproof {
+    /// It is named after an ordinary label of some series.
+    Name,
+    /// It is a ruler that has moved on to another group.
+    Group,
 }
 
 /// Whether the targets of a source go on, in a group with several seats.

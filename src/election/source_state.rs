@@ -23,7 +23,7 @@ use crate::election::inherited::InheritedSource;
 use crate::election::mirror_state::MirrorState;
 use crate::election::refusals::RefusalLog;
 use crate::election::source::{
-    Certainty, GroupId, Payload, SourceId, SourceName, TargetsFate, Weight,
+    Certainty, Disproof, GroupId, Payload, SourceId, SourceName, TargetsFate, Weight,
 };
 use crate::election::tenant_hints::{CredentialLog, DestinationLog};
 use crate::wire::http::head::Persistence;
@@ -107,6 +107,7 @@ pub struct SourceState {
     is_placed: AtomicBool,
     /// The best of its requests to this process. `None` before the first.
     certainty: AtomicCell<Option<Certainty>>,
+    disproof: AtomicCell<Option<Disproof>>,
     targets_fate: AtomicCell<TargetsFate>,
     /// Id of the seat that the source was moved to; 0 if it was never moved.
     seat: AtomicU64,
@@ -220,6 +221,7 @@ impl SourceState {
             interval: AtomicU64::new(0),
             is_placed: AtomicBool::new(false),
             certainty: AtomicCell::new(None),
+            disproof: AtomicCell::new(None),
             targets_fate: AtomicCell::new(TargetsFate::Unwatched),
             seat: AtomicU64::new(0),
             lacking_series_streak: AtomicU32::new(0),
@@ -311,14 +313,32 @@ impl SourceState {
         // Read first: all cores share the cache line. If two race, the next request mends it.
         if self.certainty() < Some(certainty) {
             self.certainty.store(Some(certainty));
+            self.disproof.store(None);
             self.bell.ring();
         }
     }
 
-    /// Records that the value after which the source is named is an ordinary label of some series.
-    pub fn on_disproved(&self) {
+    /// Records that the source stands for no sender, until a request shows otherwise.
+    pub fn on_disproved(&self, disproof: Disproof) {
         self.certainty.store(Some(Certainty::Guessed));
+        self.disproof.store(Some(disproof));
         self.bell.ring();
+    }
+
+    pub fn disproof(&self) -> Option<Disproof> {
+        self.disproof.load()
+    }
+
+    /// Returns when its last request reached this process. A source that is only expected has none.
+    pub fn last_request(&self) -> Option<Millis> {
+        // Relaxed: see `on_heard`.
+        let last = self.cores.iter().map(|core| core.last_heard.load(Ordering::Relaxed)).max();
+        last.filter(|it| *it > 0).map(Millis)
+    }
+
+    /// Returns whether it has not pushed since a new leader began to [expect](Self::expect) it.
+    pub fn is_only_expected(&self) -> bool {
+        self.last_request().unwrap_or_default() < self.presence().last_heard
     }
 
     pub fn targets_fate(&self) -> TargetsFate {
@@ -502,7 +522,8 @@ impl SourceState {
     /// Returns the time between the source's first and last request to this process.
     pub fn heard_for(&self) -> Millis {
         // Relaxed: see `on_checked`.
-        self.presence().last_heard.since(Millis(self.first_live_at.load(Ordering::Relaxed)))
+        let first = Some(self.first_live_at.load(Ordering::Relaxed)).filter(|it| *it > 0);
+        first.map_or(Millis(0), |it| self.presence().last_heard.since(Millis(it)))
     }
 
     /// Returns whether the source has been back for less than `delay`.

@@ -95,7 +95,12 @@ impl LossList {
 
     /// Records that no source of the group has pushed since `since`. The entry stays open until
     /// `end_silence`. Returns its start, which is earlier if one was open already.
-    pub fn begin_silence(&self, group: GroupLabels, since: UnixMillis) -> UnixMillis {
+    pub fn begin_silence(
+        &self,
+        group: GroupLabels,
+        since: UnixMillis,
+        now: UnixMillis,
+    ) -> UnixMillis {
         let is_its = |it: &&Arc<Loss>| it.noted.is_none() && it.group.as_ref() == Some(&group);
         if let Some(open) = self.entries.load().all.iter().find(is_its) {
             return open.from;
@@ -105,7 +110,8 @@ impl LossList {
             "no replica sent anything; Prometheus may still deliver this time".into(),
             since,
         );
-        self.add(Loss { group: Some(group), noted: None, ..loss });
+        // A former leader's entry has the same start, and must not pass for a copy of this one.
+        self.add(Loss { group: Some(group), noted: None, listed: now, ..loss });
         since
     }
 
@@ -123,13 +129,16 @@ impl LossList {
         });
     }
 
-    /// Withdraws this node's ended silence of a group that began at `from`.
+    /// Withdraws the ended silences of a group that began at `from`.
     pub fn withdraw_silence(&self, group: &GroupLabels, from: UnixMillis, now: UnixMillis) {
         let is_its = |it: &Loss| {
             (it.cause, it.from, it.group.as_ref()) == (LossCause::Silence, from, Some(group))
                 && it.noted.is_some()
                 && it.acknowledged.is_none()
         };
+        if !self.entries.load().all.iter().any(|it| is_its(it)) {
+            return;
+        }
         self.entries.update(|list| {
             for silence in list.all.iter_mut().filter(|it| is_its(it)).map(Arc::make_mut) {
                 (silence.message, silence.acknowledged) = (WITHDRAWN_MESSAGE.into(), Some(now));
@@ -344,11 +353,11 @@ mod tests {
     #[test]
     fn a_silence_lasts_until_it_is_ended_and_the_next_is_another() {
         let (list, group) = (LossList::default(), GroupLabels::default());
-        list.begin_silence(group.clone(), UnixMillis(5));
-        list.begin_silence(group.clone(), UnixMillis(7));
+        list.begin_silence(group.clone(), UnixMillis(5), UnixMillis(5));
+        list.begin_silence(group.clone(), UnixMillis(7), UnixMillis(7));
         assert!(list.all()[0].is_ongoing(UnixMillis(i64::MAX)));
         list.end_silence(&group, UnixMillis(9));
-        list.begin_silence(group, UnixMillis(10));
+        list.begin_silence(group, UnixMillis(10), UnixMillis(10));
         let listed: Vec<_> = list.all().iter().map(|it| (it.from.0, it.noted)).collect();
         assert_eq!(listed, [(10, None), (5, Some(UnixMillis(9)))]);
     }
@@ -357,10 +366,10 @@ mod tests {
     fn withdrawing_a_groups_silences_spares_older_ones_and_other_groups() {
         let list = LossList::default();
         let [group, other] = ["a", "b"].map(|it| (String::new(), it.to_string()));
-        list.begin_silence(group.clone(), UnixMillis(5));
+        list.begin_silence(group.clone(), UnixMillis(5), UnixMillis(5));
         list.end_silence(&group, UnixMillis(9));
-        list.begin_silence(group.clone(), UnixMillis(10));
-        list.begin_silence(other, UnixMillis(11));
+        list.begin_silence(group.clone(), UnixMillis(10), UnixMillis(10));
+        list.begin_silence(other, UnixMillis(11), UnixMillis(11));
         list.withdraw_silences_since(&group, UnixMillis(10), UnixMillis(12));
         let listed =
             Vec::from_iter(list.all().iter().map(|it| (it.from.0, it.noted, it.acknowledged)));

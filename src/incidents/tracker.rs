@@ -113,6 +113,11 @@ impl Tracker {
         }
     }
 
+    /// Drops the open incidents that another node continues. They have not ended.
+    pub fn hand_over(&mut self, is_meant: impl Fn(&Key) -> bool) {
+        self.open.retain(|key, _| !is_meant(key));
+    }
+
     fn reopen(&mut self, key: &Key, at: UnixMillis) -> Option<Incident> {
         let mut recent =
             self.ended.iter().take_while(|it| between(it.last, at) <= PAUSE_MAX.times(3));

@@ -7,7 +7,7 @@ use crate::base::limits::{PAUSE_HISTORY_MIN, RESTART_PROMOTION_GRACE};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::clock_offset::ClockOffset;
 use crate::election::expiry::{Expiry, PauseHistory, Presence};
-use crate::election::group_state::{GroupRegistry, GroupState, Naming};
+use crate::election::group_state::{GroupState, Naming};
 use crate::election::group_view::{Cause, GroupView, NodeRole};
 use crate::election::lost_standby::{LostStandby, StandbyTracker};
 use crate::election::promotion::{Candidate, GroupSnapshot, WantedSource};
@@ -15,7 +15,8 @@ use crate::election::seat_history::{Promotion, SeatHistory};
 use crate::election::source::{Certainty, SourceId};
 use crate::election::source_state::SourceState;
 use crate::election::thread_settings::ThreadSettings;
-use crate::ledger::io::context::Moment;
+use crate::ledger::io::context::{LedgerContext, Moment};
+use crate::proxy::absence_watch::StandbyExchange;
 use crate::proxy::discard_watch::DiscardWatch;
 use crate::proxy::silence_watch::SilenceWatch;
 
@@ -34,6 +35,7 @@ pub struct GroupMonitor {
     promoted: Option<SourceId>,
     /// Tracks the live sources, to detect that the group has lost its last standby.
     standby_tracker: StandbyTracker,
+    standby_exchange: StandbyExchange,
     /// Whether the group has had writers, and remote write. Each turns some sources into bystanders.
     has_had: [bool; 2],
     pub discards: DiscardWatch,
@@ -202,20 +204,30 @@ impl GroupMonitor {
     /// Publishes whether the group has lost its last standby. Only the leader sees all sources.
     pub fn publish_lost_standby(
         &mut self,
-        (group, groups): (&Arc<GroupState>, &GroupRegistry),
+        (group, context): (&Arc<GroupState>, &LedgerContext),
         expiry: &Expiry,
-        now: Millis,
+        at: Moment,
     ) {
         if group.view().role != NodeRole::Leader || group.is_taken_over() {
-            self.standby_tracker = StandbyTracker::default();
+            (self.standby_tracker, self.standby_exchange) = Default::default();
             return group.set_lost_standby(None);
         }
+        let (groups, now) = (&context.groups, at.now);
+        let inherited = self.standby_exchange.inherit(group, context, at).map(Arc::new);
+        let before = inherited.clone().or_else(|| group.lost_standby()).unwrap_or_default();
+        // A new leader gives all sources time to reach it, though some were lost before.
+        let is_still_lost = |it: &SourceState| {
+            let name = &*it.name_without_port;
+            before.last_heard.contains_key(name) && it.last_request() <= Some(before.since)
+                || self.standby_exchange.has_cleared(name) && it.is_only_expected()
+        };
         let (mut live, mut known, may_reconnect) =
             (BTreeSet::new(), 0, group.is_in_reconnect_grace(now));
         // A source that is only expected may have been a shard.
         let is_replica = |it: &&Arc<SourceState>| {
             it.certainty() != Some(Certainty::Guessed)
                 && (it.is_placed() || it.presence().grace_period == Millis(0))
+                && !is_still_lost(it)
         };
         for source in group.sources().all.iter().filter(is_replica) {
             let Some(history) = self.histories.get(&source.id) else { continue };
@@ -227,6 +239,7 @@ impl GroupMonitor {
                 known += usize::from(history.pauses.observed_duration() >= PAUSE_HISTORY_MIN);
             }
         }
+        inherited.iter().for_each(|it| self.standby_tracker.resume(it, &live));
         if self.standby_tracker.has_missing_sources(&live) {
             let sources = group.sources();
             let guessed =
@@ -241,9 +254,9 @@ impl GroupMonitor {
         }
         let mut lost = self.standby_tracker.on_tick(live, known, now);
         if let Some(LostStandby { names, last_heard, .. }) = &mut lost {
-            last_heard.extend(group.lost_standby().iter().flat_map(|it| it.last_heard.clone()));
+            last_heard.clone_from(&before.last_heard);
             last_heard.retain(|name, _| names.contains(name));
-            for source in &group.sources().all {
+            for source in group.sources().all.iter().filter(|it| !is_still_lost(it)) {
                 let (name, heard) =
                     (source.name_without_port.to_string(), source.presence().last_heard);
                 if names.contains(&name)
@@ -254,6 +267,7 @@ impl GroupMonitor {
             }
         }
         group.set_lost_standby(lost);
+        self.standby_exchange.publish(group, context, at);
     }
 
     /// Publishes how long each source may be silent before it counts as lost, on this node and on

@@ -39,6 +39,7 @@
 //!   `src/wire/http/head.rs`, by `read_body` in `conn.rs`, by `read_chunks` in `source_stream.rs`,
 //!   and by `DiskQueue::add_to_batch`.
 
+pub mod absence_watch;
 pub mod acceptor;
 pub mod authenticator;
 pub mod conn;

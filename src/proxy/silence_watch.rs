@@ -10,10 +10,12 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupState, Naming, Retention, Silence};
 use crate::election::group_view::NodeRole;
 use crate::election::source::{Certainty, GroupName};
+use crate::election::source_state::SourceState;
 use crate::incidents::assumptions::Ground;
 use crate::incidents::finding::GroupLabels;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::registry::LedgerRegistry;
+use crate::proxy::absence_watch::continue_silence;
 use crate::sender::dropped_groups::Fate;
 use crate::sender::facts::Values;
 use crate::sender::group_values::TARGETS_SHOWN_AFTER;
@@ -33,6 +35,8 @@ pub struct SilenceWatch {
     watched_since: Option<Millis>,
     /// The time of the last request itself, and not that of reading its record or expecting its source.
     last_request: Option<UnixMillis>,
+    /// The last request that has reached this process.
+    last_own_request: Option<Millis>,
     has_sent_metrics: bool,
     /// The best of all requests to the group. That of a named group which another node has led is certain.
     certainty: Option<Certainty>,
@@ -49,7 +53,9 @@ impl SilenceWatch {
                 is_silent &= heard_at.is_none() || source.is_lost(at.now);
                 let copied_at = source.inherited().map(|it| it.inherited_at);
                 self.heard_at = self.heard_at.max(heard_at).max(copied_at);
-                let own = heard_at.filter(|_| source.certainty().is_some());
+                let own = source.last_request();
+                self.last_own_request = self.last_own_request.max(own);
+                note_disproved(group, source, &ledgers.context, at);
                 let recorded = source.inherited().map(|it| it.time);
                 self.last_request =
                     self.last_request.max(own.map(|it| at.unix_at(it))).max(recorded);
@@ -121,6 +127,15 @@ impl SilenceWatch {
             _ => Retention::Spare,
         };
         let is_missed = is_silent && (has_ledger || self.has_sent_metrics);
+        let times =
+            (is_missed.then(|| at.unix_at(since)), self.last_own_request.map(|it| at.unix_at(it)));
+        let began = continue_silence(group, times, &ledgers.context, at.unix_now);
+        if leads && began.is_some() {
+            // The ledger lists the silence, and a new leader may have none yet.
+            ledgers.of(group);
+        }
+        group.set_silence_began(began);
+        let is_missed = is_missed || is_silent && began.is_some();
         group.set_silence(is_missed.then_some(Silence { since, retention }));
     }
 
@@ -140,6 +155,34 @@ fn drop_group(context: &LedgerContext, group: &Arc<GroupState>, at: Moment) {
         values.dropped.on_fate(group.name.labels(), fate);
     }
     context.groups.retire(group);
+}
+
+/// Tells the other nodes if a source has turned out to stand for no sender.
+fn note_disproved(group: &GroupState, source: &SourceState, context: &LedgerContext, at: Moment) {
+    if let Some(disproof) = source.disproof()
+        && let Some(last) = source.last_request()
+        && let Some(mut values) = context.values.all.try_lock()
+    {
+        let named = (group.name.labels(), source.name.to_string());
+        values.disproved.add(named, (at.unix_at(last).0, disproof));
+    }
+}
+
+/// Has nobody miss the sources that another node has disproved, unless they have gone on since.
+pub fn withdraw_disproved(LedgerContext { groups, values, .. }: &LedgerContext, at: Moment) {
+    let Some(values) = values.all.try_lock() else { return };
+    for ((group, name), (last_request, disproof)) in values.disproved.all() {
+        let seats = groups.all().get(&GroupName::of_labels(group)).map(|it| groups.seats_of(it));
+        let is_meant = |it: &Arc<SourceState>| {
+            let own = it.last_request().map(|it| at.unix_at(it));
+            it.disproof().is_none()
+                && it.name.to_string() == *name
+                && it.heard_for() < TARGETS_SHOWN_AFTER
+                && own <= Some(UnixMillis(last_request).after(CLOCKS_DRIFT_MAX))
+        };
+        let sources = seats.into_iter().flatten().flat_map(|it| it.sources().all.clone());
+        sources.filter(is_meant).for_each(|it| it.on_disproved(disproof));
+    }
 }
 
 /// Tells the other nodes of the dropped groups that push again.

@@ -178,6 +178,7 @@ impl Ticker {
         if is_tick {
             silence_watch::forget_retired(&self.ledgers.context, at);
             silence_watch::note_returns(&self.ledgers.context, at);
+            silence_watch::withdraw_disproved(&self.ledgers.context, at);
             silence_watch::free_memory(&self.ledgers);
             self.groups.forget_unused();
             self.ledgers.forget_unused();
@@ -204,7 +205,8 @@ impl Ticker {
             if is_tick {
                 monitor.publish_silence_limits(group, &self.settings.expiry);
                 if may_elect {
-                    monitor.publish_lost_standby((group, &self.groups), &self.settings.expiry, now);
+                    let context = &*self.ledgers.context;
+                    monitor.publish_lost_standby((group, context), &self.settings.expiry, at);
                 }
             }
             monitor.discards.update(group, &monitor.candidates, &self.ledgers.context, at);

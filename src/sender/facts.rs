@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::base::limits::{GROUPS_MAX, SOURCES_MAX, STANDBY_REMEMBERED};
 use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::finding::GroupLabels;
+use crate::sender::absences::{Absences, Absent, Entry};
+use crate::sender::disproved_sources::{Disproved, DisprovedSources, NamedSource};
 use crate::sender::dropped_groups::{DroppedGroups, Fate};
 use crate::sender::group_values::GroupValues;
 use crate::sender::group_values::saved::{Hearsay, ReportedTargets, SavedTenant};
@@ -33,6 +35,8 @@ pub struct Values {
     /// The scrapers of each group that has several seats, as its leader last listed them.
     pub scrapers: BTreeMap<GroupLabels, ScraperList>,
     pub dropped: DroppedGroups,
+    pub disproved: DisprovedSources,
+    pub absences: Absences,
     node_joined_at: Option<Millis>,
 }
 
@@ -71,6 +75,8 @@ pub struct Saved {
     scrapers: Vec<(GroupLabels, ScraperList)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     dropped: Vec<(GroupLabels, Fate)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    absences: Vec<((GroupLabels, Absent), Entry)>,
 }
 
 /// One conclusion, for the other nodes. It fits into a datagram.
@@ -82,6 +88,8 @@ pub enum Fact {
     /// A list with at most one of its entries.
     Scraper(GroupLabels, ScraperList),
     DroppedGroup(GroupLabels, Fate),
+    DisprovedSource(NamedSource, Disproved),
+    Absence((GroupLabels, Absent), Entry),
 }
 
 impl Saved {
@@ -94,6 +102,7 @@ impl Saved {
             && self.replica_values.is_empty()
             && self.scrapers.is_empty()
             && self.dropped.is_empty()
+            && self.absences.is_empty()
     }
 
     pub fn encode(&self) -> String {
@@ -111,6 +120,7 @@ impl Values {
             replica_values,
             scrapers: self.scrapers.clone().into_iter().collect(),
             dropped: self.dropped.fates().map(|(group, it)| (group.clone(), *it)).collect(),
+            absences: self.absences.entries().collect(),
         }
     }
 
@@ -120,9 +130,12 @@ impl Values {
         saved.replica_values.into_iter().for_each(|it| replicas.adopt(it, now));
         let mut dropped = DroppedGroups::default();
         saved.dropped.into_iter().for_each(|(group, fate)| dropped.on_fate(group, fate));
+        let mut absences = Absences::default();
+        saved.absences.into_iter().for_each(|(key, entry)| absences.on_entry(key, entry));
         Values {
             replicas,
             dropped,
+            absences,
             groups: GroupValues::restored(saved.tenants, now),
             scrapers: saved.scrapers.into_iter().collect(),
             ..Values::default()
@@ -149,6 +162,10 @@ impl Values {
             }));
         }
         all.extend(self.dropped.fates().map(|(group, it)| Fact::DroppedGroup(group.clone(), *it)));
+        all.extend(
+            self.disproved.all().map(|(it, found)| Fact::DisprovedSource(it.clone(), found)),
+        );
+        all.extend(self.absences.entries().map(|(key, entry)| Fact::Absence(key, entry)));
         all
     }
 
@@ -158,6 +175,8 @@ impl Values {
             Fact::ReplicaValue(label) => self.replicas.adopt(label, now),
             Fact::Scraper(group, list) => self.on_scrapers(group, list),
             Fact::DroppedGroup(group, fate) => self.dropped.on_fate(group, fate),
+            Fact::DisprovedSource(source, found) => self.disproved.add(source, found),
+            Fact::Absence(key, entry) => self.absences.on_entry(key, entry),
         }
     }
 
@@ -175,9 +194,11 @@ impl Values {
         }
     }
 
-    /// Forgets the lists that no leader has renewed for a day, and the groups dropped long ago.
+    /// Forgets the lists that no leader has renewed for a day, and the other old entries.
     pub fn expire(&mut self, now: UnixMillis) {
         self.dropped.expire(now);
+        self.disproved.expire(now);
+        self.absences.expire(now);
         self.scrapers.retain(|_, it| it.listed_at > now.before(STANDBY_REMEMBERED).0);
     }
 }

@@ -8,7 +8,8 @@
 //! * [`connection`]: combines these into the [`claim`] of each request on one connection.
 //! * [`seating`]: the seat of a source. [`silent_seats`](crate::ledger::reports::silent_seats) ends
 //!   seats, and [`shard_series`](crate::ledger::shard_series) gives labels back.
-//! * [`facts`]: the conclusions that a restart and the other nodes inherit, and the [`dropped_groups`].
+//! * [`facts`]: the conclusions that a restart and the other nodes inherit. Among them are the
+//!   [`dropped_groups`], the [`disproved_sources`] and the [`absences`].
 //! * [`io`]: shares the evidence among the cores, and registers the source in its group.
 //!
 //! # The laws
@@ -25,9 +26,11 @@
 //!    file, keeps no source alive, opens no seat and teaches no value.
 //! 6. **Silence is about targets.** A seat is silent when nobody sends its targets' `up` any more.
 
+pub mod absences;
 pub mod attribution;
 pub mod claim;
 pub mod connection;
+pub mod disproved_sources;
 pub mod doubt;
 pub mod dropped_groups;
 pub mod facts;

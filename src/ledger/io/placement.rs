@@ -11,7 +11,7 @@ use crate::election::group_state::GroupState;
 use crate::election::group_view::{Event, NodeRole};
 use crate::election::io::publish::publish;
 use crate::election::replica_notes::ReplicaNote;
-use crate::election::source::{Certainty, SourceId};
+use crate::election::source::{Certainty, Disproof, SourceId};
 use crate::election::source_state::SourceState;
 use crate::ledger::group_ledger::GroupLedger;
 use crate::ledger::io::context::LedgerContext;
@@ -304,6 +304,30 @@ impl Placement {
         (missing > MISSING_PERCENT_MAX && is_one_sided && !self.is_behind(standby, promoted))
             .then_some(missing)
     }
+}
+
+/// Gives a seat to the rulers that have moved on to another group. No overlap count will place them,
+/// and their first results would be held until the storage has later ones.
+pub fn part_former_rulers(
+    (group, ranking): (&Arc<GroupState>, &Ranking),
+    context: &LedgerContext,
+) -> Option<()> {
+    let has_left = |it: &SourceState| it.disproof() == Some(Disproof::Group);
+    let is_theirs = |seat: &GroupState| {
+        let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
+        promoted.is_none_or(|(_, it)| has_left(it))
+    };
+    let is_held_up = |(seat, it): &&(Arc<GroupState>, Arc<SourceState>)| {
+        has_left(it) && !it.is_placed() && !is_theirs(seat)
+    };
+    let (own, source) = ranking.sources.iter().find(is_held_up)?;
+    (group.view().role == NodeRole::Leader).then_some(())?;
+    let seats = context.groups.seats_of(group).into_iter();
+    let seat = seats.filter(|it| it.view().promoted.is_some()).find(|it| is_theirs(it));
+    let seat = seat.or_else(|| context.groups.open_seat(group, NodeRole::Leader).ok())?;
+    move_source(source, [own, &seat], Move::Parts, context)?;
+    source.on_placed();
+    Some(())
 }
 
 /// Returns the promoted source of a new scraper's seat, if that has pushed and scrapes nothing.

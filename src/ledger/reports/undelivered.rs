@@ -4,6 +4,11 @@
 //! together. A *span* is a distance of over two rounds between them, as when both replicas restart in
 //! an outage. It is reported once scrapes have come at the old interval again: the interval may have
 //! been raised instead.
+//!
+//! # Limits
+//!
+//! A span that is not due yet ends with its leader. So a gap during an outage of the storage can
+//! go unlisted if the leader changes too.
 
 use crate::base::limits::SENDER_BATCH_WAIT_MAX;
 use crate::base::time::Millis;

@@ -6,12 +6,13 @@ use crate::base::time::Millis;
 use crate::election::group_state::{GroupRegistry, GroupState, RegistryFull};
 use crate::election::group_view::{Event, HeardSource, RouteDecision};
 use crate::election::io::publish::publish;
-use crate::election::source::{Certainty, Payload, SourceName};
+use crate::election::source::{Certainty, Disproof, Payload, SourceName};
 use crate::election::source_state::SourceState;
 use crate::runtime::log::Log;
 use crate::sender::attribution::Sender;
 use crate::sender::claim::{Claim, Hop};
 use crate::sender::connection::Connection;
+use crate::sender::group_values::TARGETS_SHOWN_AFTER;
 use crate::wire::http::head::Persistence;
 use crate::wire::remote_write::announcement::{BodyKind, Intent};
 use crate::wire::remote_write::replica_labels::ReplicaValue;
@@ -51,8 +52,19 @@ impl Attachment {
         let is_claimed = connection.claim().is_some_and(|it| it.differs_in_port_only(&self.claim));
         if !is_claimed && connection.is_shared() {
             self.source.on_shared_connection();
+        } else if !is_claimed && connection.claim().is_some_and(|it| self.was_first_guess_of(it)) {
+            self.source.on_disproved(Disproof::Group);
         }
         is_claimed
+    }
+
+    /// Returns whether a ruler has moved between the unnamed group and one that only its first
+    /// results had suggested.
+    fn was_first_guess_of(&self, claim: &Claim) -> bool {
+        claim.group.group.is_empty() != self.claim.group.group.is_empty()
+            && claim.certainty >= Certainty::Provisional
+            && self.source.certainty() == Some(Certainty::Provisional)
+            && self.source.heard_for() < TARGETS_SHOWN_AFTER
     }
 
     /// Returns false if the source has moved to another seat, and must be attached again.
@@ -167,7 +179,11 @@ pub fn withdraw_sources(
         let name = head.of_replica(Some(&Sender::Labelled(value)), connection.peer(), 0).name;
         let seats = groups.all().get(&head.group).map(|it| groups.seats_of(it));
         for seat in seats.into_iter().flatten().filter(|_| !head.is_named()) {
-            seat.sources().all.iter().filter(|it| it.name == name).for_each(|it| it.on_disproved());
+            seat.sources()
+                .all
+                .iter()
+                .filter(|it| it.name == name)
+                .for_each(|it| it.on_disproved(Disproof::Name));
         }
     }
 }

@@ -24,8 +24,9 @@
 //!
 //! # Limits
 //!
-//! If a target's `up` has a value of its own, and each replica reaches another node, that value can
-//! stay listed as a replica, and the status can say that it has no series in common with the others.
+//! If targets have the label on their `up`, and each replica reaches another node, their values can
+//! pass for replicas. The connection then looks like a balancer's, so a failover takes up to
+//! `--health-expiry-max`, and a transfer of the lead can time out. Set `highlander_source`.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -140,6 +141,10 @@ impl ValuesOfGroup {
     pub fn open_doubts(&self, now: Millis) -> impl Iterator<Item = &Doubt> {
         let is_open = move |(doubt, at): &&(Doubt, Millis)| match doubt {
             _ if now.since(*at) > CONCURRENT_SPAN => false,
+            // Replicas that had to retry their first requests have shown their targets only later.
+            Doubt::SharedAddress { values: [one, other], .. } if self.are_twins(one, other) => {
+                false
+            }
             Doubt::SharedAddress { client, values } => values.iter().all(|value| {
                 self.values.get(value).is_some_and(|it| it.is_sent_by(client_id(client), now))
             }),

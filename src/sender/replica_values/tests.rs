@@ -174,3 +174,25 @@ fn the_note_on_a_shared_address_ends_five_minutes_after_one_of_its_senders() {
     }
     assert_eq!(noted_minutes, Vec::from_iter(1..=9));
 }
+
+#[test]
+fn the_note_on_a_shared_address_ends_when_its_senders_turn_out_to_be_replicas() {
+    let values = RefCell::default();
+    let mut clients =
+        [(); 2].map(|()| Client { kind: ClientKind::Prometheus, ..Client::new(&values, "host") });
+    for now in [0, 60_000].map(Millis) {
+        for (client, request) in clients.iter_mut().zip(["one+", "two+"]) {
+            client.now = now;
+            client.push(request);
+        }
+    }
+    assert!(note(&values, Millis(60_000)).contains("the same address"));
+    let mut all = values.borrow_mut();
+    for known in all.groups.values_mut().flat_map(|it| it.values.values_mut()) {
+        ["one", "two"]
+            .iter()
+            .for_each(|it| _ = known.targets.add(target_of(it), None, Millis(60_000)));
+    }
+    drop(all);
+    assert_eq!(note(&values, Millis(60_000)), "");
+}

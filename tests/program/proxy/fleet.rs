@@ -69,6 +69,43 @@ fn clusters_that_share_a_connection_and_their_names_are_each_stored_once_through
 }
 
 #[test]
+fn rulers_over_two_clusters_have_each_result_stored_once_however_they_batch() {
+    let (storage, start) = (Storage::start(|_| Verdict::take()), long_ago_ms());
+    let rig = rig_with(&storage, |cli| {
+        as_for_mimir(cli);
+        never_lost(cli);
+    });
+    let up =
+        series(&[("__name__", "up"), ("cluster", "east"), ("instance", "i"), ("job", "j")], start);
+    assert_eq!(ask(&rig.proxy, &request("server", 0, "", &up)).status, 204);
+    let mut rulers = [(); 2].map(|()| rig.proxy.connect());
+    let times = Vec::from_iter((0..6).map(|it| start + it * 10_000));
+    for (round, at) in times.iter().enumerate() {
+        for (place, name) in ["0", "1"].into_iter().enumerate() {
+            let results = ["east", "west"].map(|cluster| {
+                series(&[("__name__", cluster), ("__replica__", name), ("cluster", cluster)], *at)
+            });
+            let is_mixed = round > 0 && round % 2 == place;
+            for body in if is_mixed { vec![results.concat()] } else { results.to_vec() } {
+                assert_eq!(rulers[place].ask(&request("", 0, "", &body)).status, 204);
+            }
+        }
+    }
+    until("the last round is stored", || storage.times("west").last() == times.last());
+    assert_eq!(storage.times("west"), times);
+    until("the first result is stored, which had suggested the group 'east'", || {
+        let mut stored = storage.times("east");
+        stored.sort_unstable();
+        stored == times
+    });
+    until("only the real replicas are listed", || {
+        let replicas = rig.status()["health"]["replicas"].take();
+        let all = replicas.as_array().into_iter().flatten();
+        Vec::from_iter(all.map(|it| it["group"].clone())) == ["", "", "east"]
+    });
+}
+
+#[test]
 fn an_exporters_label_and_metadata_leave_no_group_behind_and_the_label_stays() {
     let storage = Storage::start(|got| {
         match got.label_names.iter().all(|it| it.contains(&b"cluster".to_vec())) {

@@ -51,6 +51,7 @@ mod slow_disk;
 mod source_access;
 mod stop;
 pub mod storage;
+mod takeovers;
 mod tenants;
 mod tls;
 mod tls_faults;

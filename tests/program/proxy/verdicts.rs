@@ -5,10 +5,8 @@ use std::sync::atomic::Ordering;
 use highlander::admin::state::AdminState;
 use highlander::cli::Cli;
 use highlander::election::io::state_file::StateFile;
-use highlander::runtime::metrics::Counter;
 
 use crate::proxy::admin::{admin, get, text, value};
-use crate::proxy::cluster::{first_to_lead, node, ports};
 use crate::proxy::evidence::*;
 use crate::proxy::fan::{config, stanza};
 use crate::proxy::handover::{long_ago_ms, now_ms};
@@ -128,34 +126,6 @@ fn only_a_silent_group_can_be_retired() {
     assert_eq!(rig.status()["wrong"], serde_json::json!([]));
 }
 
-/// Starts two nodes, and returns the leader first.
-fn two_nodes(storage: &Storage, change: fn(&mut Cli)) -> [Rig; 2] {
-    let ports = ports(2);
-    let leader = first_to_lead(&ports);
-    let rigs = [leader, 1 - leader].map(|place| {
-        rig_with(storage, |cli| {
-            node(&ports, place)(cli);
-            change(cli);
-        })
-    });
-    rigs.iter().for_each(|it| it.proxy.await_turn());
-    rigs
-}
-
-#[test]
-fn a_retired_group_does_not_return_with_the_next_leader() {
-    let storage = Storage::start(|_| Verdict::take());
-    let [leader, other] = two_nodes(&storage, soon_lost);
-    play(&mut Server::pair(&leader, now_ms()), 0..1);
-    await_silence(&leader);
-    assert_eq!(leader.ctl(&["retire"]).0, Some(0));
-    let values = other.proxy.running.admin_state.ledgers.context.values.clone();
-    until("the other node is told", || values.all.lock_blocking().dropped.fates().count() == 1);
-    leader.stop();
-    until("it has taken the lead", || other.proxy.count(Counter::LeadChanges) > 0);
-    until("the group is gone", || other.status()["groups"] == serde_json::json!([]));
-}
-
 #[test]
 fn a_retired_group_does_not_return_from_the_journal() {
     let (storage, folder) = (Storage::start(|_| Verdict::take()), Folder::new());
@@ -173,27 +143,6 @@ fn a_retired_group_does_not_return_from_the_journal() {
     let rig = rig_with(&storage, with_hold_dir);
     until("it is gone again", || rig.status()["groups"] == serde_json::json!([]));
     until("all is well", || rig.status()["wrong"] == serde_json::json!([]));
-}
-
-#[test]
-fn a_replica_is_up_since_the_same_time_after_a_takeover() {
-    let storage = Storage::start(|_| Verdict::take());
-    let [leader, other] = two_nodes(&storage, never_lost);
-    let up_since = |rig: &Rig| rig.status()["health"]["replicas"][0]["since"].as_i64();
-    let start = long_ago_ms();
-    play(&mut Server::pair(&leader, start), 0..1);
-    until("the other node lists the replicas", || up_since(&other).is_some());
-    let before = up_since(&other).expect("it is listed");
-    until("some time has passed", || now_ms() > before + 1_000);
-    leader.stop();
-    until("it has taken the lead", || other.proxy.count(Counter::LeadChanges) > 0);
-    let peers = &other.proxy.running.admin_state.peers;
-    let now = || other.proxy.running.admin_state.clock.now();
-    until("the former leader's report has expired", || peers.load().reports(now()).is_empty());
-    play(&mut Server::pair(&other, start), 1..2);
-    until("it lists the replicas itself", || up_since(&other).is_some());
-    let after = up_since(&other).expect("it is listed");
-    assert!(after.abs_diff(before) < 100, "{before} has become {after}");
 }
 
 #[test]

@@ -23,8 +23,6 @@
 //!
 //! In a world that [can't be told](Plan::can_be_told), a breach of those laws has to be met by a
 //! status that names a setting. Nothing more is asked of such a world once that has happened.
-//!
-//! The gap of a group without shards is not demanded if its leader changes twice meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -492,11 +490,9 @@ impl Judge {
                 .filter(is_silence)
                 .find(|it| it.from.0 <= time && (time <= it.to.0 || it.noted.is_none()))
         };
-        // Only the leader knows of a silence of the whole group before its end.
-        let is_forgotten = truth.plan.shards == 1 && !truth.plan.has_rulers && events.len() > 2;
         match event {
             Event::ShardDies { returns_after: Some(after), .. }
-                if listed_at(second + after / 2).is_none() && !is_forgotten =>
+                if listed_at(second + after / 2).is_none() =>
             {
                 Err(format!("law 6: the gap of a shard is not among {losses:?}"))
             }

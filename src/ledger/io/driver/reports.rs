@@ -8,6 +8,7 @@ use crate::base::text::shortened;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::Naming;
 use crate::election::source::SourceId;
+use crate::election::source_state::SourceState;
 use crate::incidents::assumptions::{Assumption, Ground};
 use crate::incidents::loss::SKIPPED_MESSAGE;
 use crate::incidents::loss_list::{EXAMPLE_BYTES_MAX, Loss, LossCause};
@@ -190,17 +191,26 @@ impl LedgerDriver {
         let heard =
             sources().map(|it| it.presence().last_heard).fold(self.reports.last_heard, Millis::max);
         self.reports.last_heard = heard;
-        if heard == Millis(0) {
+        let began = self.group.silence_began();
+        if heard == Millis(0) && began.is_none() && self.reports.is_silent.is_none() {
             return;
         }
+        // A new leader expects sources that the last one had lost.
+        let is_awaited = |it: &SourceState| began.is_some() && it.is_only_expected();
         let is_silent = self.ledger.role() != LedgerRole::Follows
-            && sources().all(|it| !self.ranking.is_live(it.id));
+            && sources().all(|it| !self.ranking.is_live(it.id) || is_awaited(it));
+        let (losses, group) = (&self.context.losses, self.group.name.labels());
         match (self.reports.is_silent.replace(is_silent), is_silent) {
-            (Some(true), true) | (Some(false), false) => {}
+            (Some(false), false) => {}
+            // A former leader has ended its entry when it gave up the lead.
+            (Some(true), true) => self.reports.silence.into_iter().for_each(|(from, _)| {
+                losses.withdraw_silence(&group, from, at.unix_now);
+            }),
             (_, true) if self.group.naming() != Naming::Confirmed => {}
             (_, true) => {
-                self.reports.silence = Some((at.unix_at(heard), at.now));
-                self.context.losses.begin_silence(self.group.name.labels(), at.unix_at(heard));
+                let since = began.unwrap_or(at.unix_at(heard));
+                self.reports.silence =
+                    Some((losses.begin_silence(group, since, at.unix_now), at.now));
             }
             (_, false) => self.end_silence(at),
         }

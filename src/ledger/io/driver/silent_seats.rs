@@ -49,7 +49,7 @@ impl LedgerDriver {
                 }
             }
         }
-        self.list_silences(&watch);
+        self.list_silences(&watch, at.unix_now);
         for (seated, (_, source)) in self.ranking.seated.iter().zip(&self.ranking.sources) {
             // A source that has pushed only briefly, and without `up`, was probably an exporter's label.
             let is_ruler = !self.ledger.scrapes(source.id)
@@ -65,7 +65,7 @@ impl LedgerDriver {
     }
 
     /// Puts the silences that have not ended into the status and the list of losses.
-    fn list_silences(&mut self, watch: &SilentSeats) {
+    fn list_silences(&mut self, watch: &SilentSeats, now: UnixMillis) {
         self.reports.silent = watch.silent();
         for SilentSeat { seat, since, .. } in &self.reports.silent {
             let labels = self.labels_of(seat.clone());
@@ -73,7 +73,7 @@ impl LedgerDriver {
             self.context.groups.forget_lost(|it| it.name == name);
             self.reports
                 .seat_silences_began
-                .insert(seat.clone(), self.context.losses.begin_silence(labels, *since));
+                .insert(seat.clone(), self.context.losses.begin_silence(labels, *since, now));
         }
     }
 
@@ -104,7 +104,7 @@ impl LedgerDriver {
         let watch = SilentSeats::resumed(listed, &self.context.hasher, progress, at.now);
         drop(values);
         // A silence may end before the first review. Only its entry outlasts this leader until it is settled.
-        self.list_silences(&watch);
+        self.list_silences(&watch, at.unix_now);
         self.reports.silent_seats = Some(watch);
     }
 

@@ -19,13 +19,14 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::agenda::Duty;
 use crate::election::group_view::NodeRole;
 use crate::election::progress::GroupProgress;
-use crate::election::source::{MergeMode, SourceId};
+use crate::election::source::{Certainty, MergeMode, SourceId};
 use crate::election::source_state::SourceState;
 use crate::incidents::assumptions::Ground;
 use crate::ledger::group_ledger::{LedgerSettings, Orphan, Room};
 use crate::ledger::io::body_reader::GeneratedStaleMarkers;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::jobs::{BodyJob, DoneJob};
+use crate::ledger::io::placement::part_former_rulers;
 use crate::ledger::reports::silent_seats::SilentSeats;
 use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::ledger::state::flow::EndpointHealth;
@@ -54,6 +55,10 @@ impl LedgerDriver {
         }
         let known = (&self.group, &self.ranking, &self.ledger);
         if self.placement.part_from_ruler(known, &self.context, at.now).is_some() {
+            self.follow_election(None, at);
+        }
+        while part_former_rulers((&self.group, &self.ranking), &self.context).is_some() {
+            self.on_changed(at.now);
             self.follow_election(None, at);
         }
         self.jobs.on_tick();
@@ -104,8 +109,18 @@ impl LedgerDriver {
             self.on_changed(at.now);
         }
         let have_common_series = |from: SourceId, to: SourceId| {
-            // A source that is known only from records may be of another set-up.
-            self.ranking.find(from).is_none_or(|(_, it)| it.certainty().is_some()).then_some(())?;
+            // A source that is known only from records may be of another set-up, and a guessed one is no replica.
+            let is_known = |id| {
+                self.ranking
+                    .find(id)
+                    .is_none_or(|(_, it)| it.certainty() > Some(Certainty::Guessed))
+            };
+            let is_guessed = |id| {
+                self.ranking
+                    .find(id)
+                    .is_some_and(|(_, it)| it.certainty() == Some(Certainty::Guessed))
+            };
+            (is_known(from) && !is_guessed(to)).then_some(())?;
             let so_far = |one, other| Some(self.ledger.overlap(one)?.percent_with(other));
             let percent = self
                 .placement

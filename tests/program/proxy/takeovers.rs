@@ -1,0 +1,226 @@
+//! What the status says of replicas outlasts a change of the leader.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use highlander::cli::Cli;
+use highlander::runtime::metrics::Counter;
+use serde_json::Value;
+
+use crate::proxy::cluster::{ask, first_to_lead, node, ports};
+use crate::proxy::evidence::*;
+use crate::proxy::fleet::labelled;
+use crate::proxy::handover::{long_ago_ms, now_ms};
+use crate::proxy::storage::*;
+use crate::support::*;
+
+/// The means to start each of two nodes, with an empty directory.
+struct Nodes<'s> {
+    storage: &'s Storage,
+    ports: Vec<u16>,
+    change: fn(&mut Cli),
+}
+
+impl Nodes<'_> {
+    /// Node 0 is the first to lead.
+    fn start(&self, number: usize) -> Rig {
+        rig_with(self.storage, |cli| {
+            node(&self.ports, (first_to_lead(&self.ports) + number) % 2)(cli);
+            (self.change)(cli);
+        })
+    }
+
+    fn start_both(&self) -> [Rig; 2] {
+        let rigs = [0, 1].map(|it| self.start(it));
+        rigs.iter().for_each(|it| it.proxy.await_turn());
+        rigs
+    }
+}
+
+fn two_nodes(storage: &Storage, change: fn(&mut Cli)) -> [Rig; 2] {
+    Nodes { storage, ports: ports(2), change }.start_both()
+}
+
+/// Stops the leader, once the next one knows who is missing.
+fn hand_over(leader: Rig, next: &Rig) {
+    let absences = |rig: &Rig| {
+        let values = rig.proxy.running.admin_state.ledgers.context.values.all.lock_blocking();
+        Vec::from_iter(values.absences.entries().filter(|it| it.1.absence.is_some()).map(|it| it.0))
+    };
+    until("the next leader is told", || {
+        !absences(&leader).is_empty() && absences(&leader) == absences(next)
+    });
+    leader.stop();
+    until("it has taken the lead", || next.status()["groups"][0]["lead"] == "us");
+    let state = &next.proxy.running.admin_state;
+    until("the former leader's report has expired", || {
+        state.peers.load().reports(state.clock.now()).is_empty()
+    });
+}
+
+/// Waits for an open incident, and returns its start.
+fn start_of(kind: &str, rig: &Rig) -> i64 {
+    let mut start = None;
+    until(&format!("{kind} is reported"), || {
+        sleep(Duration::from_millis(20));
+        let status = rig.status();
+        let mut all = status["incidents"].as_array().into_iter().flatten();
+        let open = all.find(|it| it["kind"] == kind && it["end"].is_null());
+        start = open.and_then(|it| it["start"].as_i64());
+        start.is_some()
+    });
+    start.unwrap_or_default()
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
+fn a_silence_keeps_its_start_and_its_one_entry_while_all_nodes_are_replaced() {
+    let storage = Storage::start(|_| Verdict::take());
+    let nodes = Nodes { storage: &storage, ports: ports(2), change: soon_lost };
+    let [first, second] = nodes.start_both();
+    let start = now_ms();
+    play(&mut Server::pair(&first, start), 0..1);
+    let began = start_of("nothing_promoted", &first);
+    let is_near = |time: &Value| time.as_i64().is_some_and(|it| it.abs_diff(began) < 100);
+    let assert_is_kept = |rig: &Rig| {
+        assert!(is_near(&start_of("nothing_promoted", rig).into()), "{:#}", rig.status());
+        until("one open silence is listed", || {
+            let losses = rig.status()["losses"].take();
+            is_near(&losses[0]["from"]) && losses[0]["to"].is_null() && losses[1].is_null()
+        });
+    };
+    until("the other node has had a tick since it was told", || {
+        let groups = second.proxy.running.admin_state.groups.all();
+        groups.values().all(|it| it.silence_began().is_some())
+    });
+    hand_over(first, &second);
+    assert_is_kept(&second);
+    let third = nodes.start(0);
+    third.proxy.await_turn();
+    hand_over(second, &third);
+    assert_is_kept(&third);
+    let mut pair = Server::pair(&third, start);
+    until("the silence ends", || {
+        play(&mut pair, 1..2);
+        !third.status()["losses"][0]["present"].as_bool().unwrap_or_default()
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
+fn a_lost_standby_stays_lost_at_a_takeover_until_all_nodes_have_restarted() {
+    let storage = Storage::start(|_| Verdict::take());
+    let nodes = Nodes { storage: &storage, ports: ports(2), change: soon_lost };
+    let [first, second] = nodes.start_both();
+    let start = now_ms();
+    let [mut a, mut b] =
+        [("a", &second), ("b", &second)].map(|(name, rig)| Server::new(rig, name, 1, start));
+    let push_for = |seconds: i64, servers: &mut [&mut Server]| {
+        let end = now_ms() + 1000 * seconds;
+        while now_ms() < end {
+            servers.iter_mut().for_each(|it| _ = it.push(0));
+            sleep(Duration::from_millis(100));
+        }
+    };
+    push_for(6, &mut [&mut a, &mut b]);
+    drop(b);
+    push_for(3, &mut [&mut a]);
+    let began = start_of("lost_standby", &first);
+    hand_over(first, &second);
+    push_for(3, &mut [&mut a]);
+    assert!(start_of("lost_standby", &second).abs_diff(began) < 100, "{:#}", second.status());
+
+    let third = nodes.start(0);
+    third.proxy.await_turn();
+    hand_over(second, &third);
+    let mut a = Server::new(&third, "a", 1, start);
+    until("the standby is no longer missed", || {
+        push_for(1, &mut [&mut a]);
+        let replicas = third.status()["health"]["replicas"].take();
+        replicas[0]["name"] == "a" && replicas[1].is_null()
+    });
+}
+
+#[test]
+fn a_targets_value_that_only_the_other_node_has_seen_through_is_no_replica() {
+    let storage = Storage::start(|_| Verdict::take());
+    let nodes = two_nodes(&storage, |cli| {
+        never_lost(cli);
+        (cli.group_labels, cli.replica_labels) =
+            (vec!["cluster".into()], vec!["__replica__".into()]);
+    });
+    let of_target = |name| {
+        let labels = [("__name__", name), ("__replica__", "db1"), ("cluster", "eu")];
+        series(&[&labels[..], &[("instance", "db"), ("job", "j")]].concat(), now_ms())
+    };
+    let of_server = |name| {
+        let labels = [("__name__", name), ("__replica__", "a"), ("cluster", "eu")];
+        series(&[&labels[..], &[("instance", "i"), ("job", "j")]].concat(), now_ms())
+    };
+    assert_eq!(ask(&nodes[0].proxy, &labelled("b", &[("up", "eu")], now_ms())).status, 204);
+    let leads = |it: &&Rig| it.status()["groups"][0]["lead"] == "us";
+    let leader = nodes.iter().find(leads).expect("one has stored it");
+    let mut client = nodes.iter().find(|it| !leads(it)).expect("the other").proxy.connect();
+    let mut push = |body: Vec<u8>| {
+        until("it is taken", || client.ask(&request("", 0, "", &body)).status == 204)
+    };
+    let names = || {
+        let replicas = leader.status()["health"]["replicas"].take();
+        Vec::from_iter(replicas.as_array().into_iter().flatten().map(|it| it["name"].clone()))
+    };
+    push(of_target("rows"));
+    until("the value passes for a replica", || names() == ["b", "db1"]);
+    push([of_server("up"), of_target("rows")].concat());
+    until("the leader is told", || names() == ["a", "b"]);
+}
+
+#[test]
+fn a_retired_group_does_not_return_with_the_next_leader() {
+    let storage = Storage::start(|_| Verdict::take());
+    let [leader, other] = two_nodes(&storage, soon_lost);
+    play(&mut Server::pair(&leader, now_ms()), 0..1);
+    await_silence(&leader);
+    assert_eq!(leader.ctl(&["retire"]).0, Some(0));
+    let values = other.proxy.running.admin_state.ledgers.context.values.clone();
+    until("the other node is told", || values.all.lock_blocking().dropped.fates().count() == 1);
+    leader.stop();
+    until("it has taken the lead", || other.proxy.count(Counter::LeadChanges) > 0);
+    until("the group is gone", || other.status()["groups"] == serde_json::json!([]));
+}
+
+#[test]
+fn a_replica_is_up_since_the_same_time_after_a_takeover() {
+    let storage = Storage::start(|_| Verdict::take());
+    let [leader, other] = two_nodes(&storage, never_lost);
+    let up_since = |rig: &Rig| rig.status()["health"]["replicas"][0]["since"].as_i64();
+    let start = long_ago_ms();
+    play(&mut Server::pair(&leader, start), 0..1);
+    until("the other node lists the replicas", || up_since(&other).is_some());
+    let before = up_since(&other).expect("it is listed");
+    until("some time has passed", || now_ms() > before + 1_000);
+    leader.stop();
+    until("it has taken the lead", || other.proxy.count(Counter::LeadChanges) > 0);
+    let peers = &other.proxy.running.admin_state.peers;
+    let now = || other.proxy.running.admin_state.clock.now();
+    until("the former leader's report has expired", || peers.load().reports(now()).is_empty());
+    play(&mut Server::pair(&other, start), 1..2);
+    until("it lists the replicas itself", || up_since(&other).is_some());
+    let after = up_since(&other).expect("it is listed");
+    assert!(after.abs_diff(before) < 100, "{before} has become {after}");
+}
+
+#[test]
+fn a_leader_that_hands_over_does_not_call_a_silence_resolved() {
+    let storage = Storage::start(|_| Verdict::take());
+    let [leader, other] = two_nodes(&storage, soon_lost);
+    play(&mut Server::pair(&leader, now_ms()), 0..1);
+    start_of("nothing_promoted", &leader);
+    assert_eq!(leader.ctl(&["handover"]).0, Some(0));
+    until("it has taken the lead", || other.status()["groups"][0]["lead"] == "us");
+    let status = leader.status();
+    let mut incidents = status["incidents"].as_array().into_iter().flatten();
+    assert!(
+        incidents.all(|it| it["kind"] != "nothing_promoted" || it["end"].is_null()),
+        "{status:#}"
+    );
+}
