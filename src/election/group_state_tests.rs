@@ -205,3 +205,20 @@ fn a_forgotten_source_that_is_moved_leaves_a_new_one_of_its_name_alone_and_is_fo
     group.forget(|_| true);
     assert_eq!(group.sources().all.iter().map(|it| it.id).collect::<Vec<_>>(), [new.id]);
 }
+
+#[test]
+fn only_a_single_sources_journal_may_end_before_its_progress() {
+    let progress =
+        |sources| Some(GroupProgress { newest: UnixMillis(9), interval_max: Millis(1), sources });
+    for (announced, sources, expected) in
+        [(None, 1, true), (None, 2, false), (progress(1), 1, false)]
+    {
+        let group =
+            GroupRegistry::new(1, SOURCES_MAX).group(&group_name("a")).expect("there is room");
+        group.set_progress(announced);
+        group.set_recorded_progress(progress(sources));
+        assert_eq!(group.may_have_progressed(), expected);
+        group.set_progress(progress(sources));
+        assert!(!group.may_have_progressed(), "this process has sent since");
+    }
+}
