@@ -15,7 +15,7 @@
 //! A request belongs to the first of these:
 //!
 //! 1. a value in it that its client has sent with `up`, and that is not foreign;
-//! 2. the group of its [`ruler`], if that has shown several values;
+//! 2. the group of its ruler, if that has shown several values (`ruler.rs`);
 //! 3. the group of its connection, unless that is pooled;
 //! 4. the one group in whose requests its target has come before;
 //! 5. its client's only group;
