@@ -145,7 +145,7 @@ impl Client {
         } else if self.ruler.is_some() || tallies.iter().any(|it| it.has_results) {
             // Each count takes the lock, which a ruler with one value needs only at first.
             if self.is_young() || self.values.len() > 1 {
-                self.ruler.get_or_insert_default().on_request(tallies, origin);
+                self.ruler.get_or_insert_default().on_request(tallies, origin.connection);
             }
         }
     }

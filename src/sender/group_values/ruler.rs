@@ -15,7 +15,6 @@
 
 use std::collections::BTreeMap;
 
-use super::client::{Name, Origin};
 use crate::wire::remote_write::group_labels::GroupTally;
 
 /// At this sum all counts are halved, so that they follow a change of the rules.
@@ -23,7 +22,7 @@ const SERIES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ruler {
-    series: BTreeMap<Name, u64>,
+    series: BTreeMap<Box<[u8]>, u64>,
     link: Link,
 }
 
@@ -37,10 +36,11 @@ enum Link {
 }
 
 impl Ruler {
-    pub fn on_request(&mut self, tallies: &[GroupTally], origin: &Origin<'_>) {
+    /// `connection` is the group of the connection's previous request.
+    pub fn on_request(&mut self, tallies: &[GroupTally], connection: Option<&[u8]>) {
         self.link = self.link.max(match tallies {
             [_, _, ..] => Link::Request,
-            [only] if origin.connection.is_some_and(|it| *it != *only.value) => Link::Connection,
+            [only] if connection.is_some_and(|it| *it != *only.value) => Link::Connection,
             _ => Link::None,
         });
         for GroupTally { value, series, .. } in tallies {
