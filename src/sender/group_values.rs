@@ -294,7 +294,9 @@ fn guess(
     connection: Option<&[u8]>,
 ) -> Found {
     let found = |group, is_unattributed| found_in(client, group, is_unattributed);
-    if let Some(group) = client.group_of_ruler() {
+    // A server's rules may come before its first `up`, but then its known targets tell more.
+    let is_scraped = |it: &GroupTally| !it.has_results && targets.contains_key(&it.target);
+    if let Some(group) = client.group_of_ruler().filter(|_| !tallies.iter().any(is_scraped)) {
         return Found { certainty: Certainty::Provisional, ..found(group, false) };
     }
     let connection =

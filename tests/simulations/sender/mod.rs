@@ -127,6 +127,8 @@ fn seeds_that_have_broken_a_law_keep_it() {
         // One of an exporter's values never shares a request with its server's.
         51,
         176,
+        // A server's first requests have only rule results and an exporter's series.
+        179_944_440_000_197,
     ];
     assert_pinned(&seeds.map(Plan::with_nodes_replaced_in_an_outage), run);
 }
