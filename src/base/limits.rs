@@ -241,6 +241,9 @@ pub const UNUSUAL_PAUSE_MIN: Millis = Millis(2_000);
 /// A source must be observed for this long, and for four of its longest pauses, before a pause can
 /// count as unusual.
 pub const PAUSE_HISTORY_MIN: Millis = Millis(4_000);
+
+/// Two ticks, or two nodes, can give the same moment Unix times that differ by this much.
+pub const CLOCKS_DRIFT_MAX: Millis = Millis(1_000);
 /// After more unusual pauses than this, they count as the source's new normal.
 pub const UNUSUAL_PAUSES_MAX: u32 = 3;
 /// How far the low mark trails the newest sample of a source that bypasses the ledger. A shard with

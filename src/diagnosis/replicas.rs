@@ -42,7 +42,7 @@ pub fn flapping(seat: &Seat) -> Option<Finding> {
 /// Reports that the two sources of the last failover are not replicas of each other.
 pub fn no_common_series(seat: &Seat) -> Option<Finding> {
     let [from, to] = seat.unrelated.as_ref().filter(|_| seat.is_led())?;
-    // A first round may have named either after a target's value, or after an address.
+    // Either may have been disproved since the failover.
     let is_guessed = |it: &Source| {
         it.certainty == Some(Certainty::Guessed) && [from, to].iter().any(|name| **name == *it.name)
     };

@@ -1,14 +1,12 @@
 //! Passes a group's [absences](crate::sender::absences) on from each leader to the next.
 
+use crate::base::limits::CLOCKS_DRIFT_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
 use crate::election::lost_standby::LostStandby;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::sender::absences::{Absence, Absent};
-
-/// The request with which a silence begins may have a slightly later time on another node.
-const CLOCKS_DIFFER_MAX: Millis = Millis(1_000);
 
 /// Returns since when a group has been silent, under its leader and those before. `own` is what
 /// this node has found, and `last_request` the last one that has reached this process.
@@ -20,7 +18,7 @@ pub fn continue_silence(
     context: &LedgerContext,
     now: UnixMillis,
 ) -> Option<UnixMillis> {
-    let is_unbroken = |since: &UnixMillis| last_request <= Some(since.after(CLOCKS_DIFFER_MAX));
+    let is_unbroken = |since: &UnixMillis| last_request <= Some(since.after(CLOCKS_DRIFT_MAX));
     // The next tick tries again.
     let Some(mut values) = context.values.all.try_lock() else {
         return group.silence_began().filter(is_unbroken);

@@ -45,6 +45,7 @@ pub mod authenticator;
 pub mod conn;
 pub mod core;
 pub mod discard_watch;
+pub mod disproofs;
 pub mod failed_replays;
 pub mod fan_out;
 pub mod group_monitor;

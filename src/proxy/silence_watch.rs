@@ -5,17 +5,17 @@
 
 use std::sync::Arc;
 
-use crate::base::limits::{SENDER_BACKLOG_MAX, STANDBY_REMEMBERED};
+use crate::base::limits::{CLOCKS_DRIFT_MAX, SENDER_BACKLOG_MAX, STANDBY_REMEMBERED};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupState, Naming, Retention, Silence};
 use crate::election::group_view::NodeRole;
 use crate::election::source::{Certainty, GroupName};
-use crate::election::source_state::SourceState;
 use crate::incidents::assumptions::Ground;
 use crate::incidents::finding::GroupLabels;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::absence_watch::continue_silence;
+use crate::proxy::disproofs::note_disproved;
 use crate::sender::dropped_groups::Fate;
 use crate::sender::facts::Values;
 use crate::sender::group_values::TARGETS_SHOWN_AFTER;
@@ -23,8 +23,6 @@ use crate::sender::group_values::TARGETS_SHOWN_AFTER;
 /// While memory is short, each health tick evicts one in so many spare groups. Their memory is
 /// free only afterwards, so evicting all would overshoot.
 const EVICTED_PARTS: usize = 4;
-/// Two ticks can convert the same moment to slightly different Unix times.
-const CLOCKS_DRIFT_MAX: Millis = Millis(1_000);
 /// A request that came before its group was dropped may reach another node this much later.
 const DROP_LAG_MAX: Millis = Millis(5_000);
 
@@ -155,34 +153,6 @@ fn drop_group(context: &LedgerContext, group: &Arc<GroupState>, at: Moment) {
         values.dropped.on_fate(group.name.labels(), fate);
     }
     context.groups.retire(group);
-}
-
-/// Tells the other nodes if a source has turned out to stand for no sender.
-fn note_disproved(group: &GroupState, source: &SourceState, context: &LedgerContext, at: Moment) {
-    if let Some(disproof) = source.disproof()
-        && let Some(last) = source.last_request()
-        && let Some(mut values) = context.values.all.try_lock()
-    {
-        let named = (group.name.labels(), source.name.to_string());
-        values.disproved.add(named, (at.unix_at(last).0, disproof));
-    }
-}
-
-/// Has nobody miss the sources that another node has disproved, unless they have gone on since.
-pub fn withdraw_disproved(LedgerContext { groups, values, .. }: &LedgerContext, at: Moment) {
-    let Some(values) = values.all.try_lock() else { return };
-    for ((group, name), (last_request, disproof)) in values.disproved.all() {
-        let seats = groups.all().get(&GroupName::of_labels(group)).map(|it| groups.seats_of(it));
-        let is_meant = |it: &Arc<SourceState>| {
-            let own = it.last_request().map(|it| at.unix_at(it));
-            it.disproof().is_none()
-                && it.name.to_string() == *name
-                && it.heard_for() < TARGETS_SHOWN_AFTER
-                && own <= Some(UnixMillis(last_request).after(CLOCKS_DRIFT_MAX))
-        };
-        let sources = seats.into_iter().flatten().flat_map(|it| it.sources().all.clone());
-        sources.filter(is_meant).for_each(|it| it.on_disproved(disproof));
-    }
 }
 
 /// Tells the other nodes of the dropped groups that push again.

@@ -24,6 +24,7 @@ use crate::election::thread_settings::{SharedThreadSettings, ThreadSettings};
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::core::CoreHandle;
+use crate::proxy::disproofs::withdraw_disproved;
 use crate::proxy::group_monitor::{GroupMonitor, MovedSources};
 use crate::proxy::silence_watch;
 use crate::runtime::clock::Clock;
@@ -178,7 +179,7 @@ impl Ticker {
         if is_tick {
             silence_watch::forget_retired(&self.ledgers.context, at);
             silence_watch::note_returns(&self.ledgers.context, at);
-            silence_watch::withdraw_disproved(&self.ledgers.context, at);
+            withdraw_disproved(&self.ledgers.context, at);
             silence_watch::free_memory(&self.ledgers);
             self.groups.forget_unused();
             self.ledgers.forget_unused();

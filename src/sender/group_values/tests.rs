@@ -101,6 +101,13 @@ fn all_results_of_a_ruler_reach_one_group_however_they_are_batched() {
 }
 
 #[test]
+fn a_server_with_a_known_exporter_is_no_ruler_before_its_first_up() {
+    let values = &mut GroupValues::default();
+    assert_eq!(Line::at(1).send(values, "east+123 db"), "east");
+    assert_eq!(Line::at(2).send(values, "east*1 db, db"), "east, east");
+}
+
+#[test]
 fn an_established_value_stays_while_it_has_targets_and_ends_without_them() {
     let values = &mut GroupValues::default();
     let mut rounds = |seconds: std::ops::Range<u64>, request| {

@@ -109,18 +109,12 @@ impl LedgerDriver {
             self.on_changed(at.now);
         }
         let have_common_series = |from: SourceId, to: SourceId| {
-            // A source that is known only from records may be of another set-up, and a guessed one is no replica.
-            let is_known = |id| {
-                self.ranking
-                    .find(id)
-                    .is_none_or(|(_, it)| it.certainty() > Some(Certainty::Guessed))
+            // A source that only records or guesses name may be of another set-up, or no sender at all.
+            let is_doubtful = |id| {
+                let found = self.ranking.find(id);
+                found.is_some_and(|(_, it)| it.certainty() <= Some(Certainty::Guessed))
             };
-            let is_guessed = |id| {
-                self.ranking
-                    .find(id)
-                    .is_some_and(|(_, it)| it.certainty() == Some(Certainty::Guessed))
-            };
-            (is_known(from) && !is_guessed(to)).then_some(())?;
+            (!is_doubtful(from) && !is_doubtful(to)).then_some(())?;
             let so_far = |one, other| Some(self.ledger.overlap(one)?.percent_with(other));
             let percent = self
                 .placement
