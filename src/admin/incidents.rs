@@ -14,7 +14,7 @@ use crate::admin::{document, snapshot};
 use crate::base::limits::FAULTS_SHOWN_MAX;
 use crate::base::text::plain;
 use crate::base::time::UnixMillis;
-use crate::diagnosis::{all, node, senders};
+use crate::diagnosis::{all, node};
 use crate::election::source::GroupName;
 use crate::incidents::finding::{Finding, Reach, Timing, line};
 use crate::incidents::kind::{Kind, Severity};
@@ -74,7 +74,10 @@ impl AdminState {
         // process, so nobody finds the lock poisoned.
         let mut tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
         let snapshot = snapshot::of(self);
-        tracker.hand_over(|it| senders::is_continued_elsewhere(it, &snapshot));
+        tracker.hand_over(|group| {
+            let name = GroupName::of_labels(group);
+            snapshot.seats.iter().any(|it| it.name == name && !it.is_led())
+        });
         let mut findings = all::findings(&snapshot);
         if self.has_only_default_group() {
             findings.iter_mut().for_each(|it| it.text = without_default_group(&it.text));

@@ -49,10 +49,10 @@ fn of_seat(seat: &Seat, snapshot: &Snapshot) -> Vec<Finding> {
     all.extend(flow::refused_samples(seat));
     all.extend(replicas::flapping(seat));
     all.extend(replicas::no_common_series(seat));
-    all.extend(targets::findings(seat, time));
+    all.extend(targets::findings(seat, time).into_iter().map(|it| seat.as_leader(it)));
     all.extend(discards::fault(seat));
-    all.extend(replicas::other_credentials(seat));
-    all.extend(replicas::other_destination(seat));
+    all.extend(replicas::other_credentials(seat).map(|it| seat.as_leader(it)));
+    all.extend(replicas::other_destination(seat).map(|it| seat.as_leader(it)));
     all.extend(replicas::clock_off(seat));
     all
 }

@@ -8,7 +8,7 @@ use crate::diagnosis::snapshot::{Seat, Snapshot, Source, Time};
 use crate::diagnosis::words::{describe_group, describe_replicas};
 use crate::election::lost_standby::LostStandby;
 use crate::election::source::{Certainty, GroupName, TargetsFate};
-use crate::incidents::finding::{Finding, Key};
+use crate::incidents::finding::Finding;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::tracker::QUIET;
 use crate::ledger::reports::silent_seats::SilentSeat;
@@ -31,6 +31,7 @@ pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
             }
         }
         own.extend(replicas::mismatches(seat));
+        own = Vec::from_iter(own.into_iter().map(|it| seat.as_leader(it)));
         for doubt in seat.doubts.iter().filter(|it| it.is_fault()) {
             let (aspect, predicate) = match doubt {
                 Doubt::Kept { .. } => ("kept", "are keeping their replica label"),
@@ -42,7 +43,7 @@ pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
         all.extend(own.into_iter().map(|it| it.in_group(Some(seat.name.labels()))));
         let shards = seat.ledger.silent_seats.iter().filter(|_| seat.parent.is_none());
         silent.extend(shards.map(|it| {
-            let found = silent_seat(&seat.name.tenant, it, *time);
+            let found = seat.as_leader(silent_seat(&seat.name.tenant, it, *time));
             if it.seat.as_bytes() == &*seat.name.group { of_first_shard(found) } else { found }
         }));
     }
@@ -61,21 +62,6 @@ pub fn notes(snapshot: &Snapshot) -> impl Iterator<Item = String> {
         let doubts = seat.doubts.iter().filter(is_shown);
         doubts.map(|it| format!("in {} {}", describe_group(&seat.name), it.text()))
     })
-}
-
-/// Returns whether an incident is about missing replicas of a group that this node no longer leads.
-pub fn is_continued_elsewhere(key: &Key, snapshot: &Snapshot) -> bool {
-    let Some((tenant, name)) = &key.group else { return false };
-    // A follower has closed the group's further seats.
-    let names = [&**name, name.rsplit_once('#').map_or(name, |it| it.0)];
-    let find = |name: &str| {
-        let is_it = |it: &&Seat| {
-            (&*it.name.tenant, &*it.name.group) == (tenant.as_bytes(), name.as_bytes())
-        };
-        snapshot.seats.iter().find(is_it)
-    };
-    matches!(key.kind, Kind::NothingPromoted | Kind::LostStandby)
-        && names.into_iter().find_map(find).is_some_and(|it| !it.is_led())
 }
 
 /// A source that is still expected back may have been a shard, too.

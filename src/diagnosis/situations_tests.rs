@@ -455,6 +455,20 @@ fn a_silence_without_length_needs_no_repair() {
 }
 
 #[test]
+fn what_only_a_leader_finds_is_not_resolved_when_the_lead_moves() {
+    let (mut tracker, mut snapshot) = (Tracker::default(), healthy(NOW));
+    snapshot.lack(TargetProblem::Unreachable, false);
+    let mut shard = healthy(NOW);
+    shard.lose_standby(NOW - 60);
+    let (name, parent) = (GroupName::default(), Some(snapshot.seat().name.clone()));
+    snapshot.seats.push(Seat { name, parent, ..shard.seats.remove(0) });
+    look(&mut tracker, &snapshot);
+    assert_eq!(tracker.open().len(), 2);
+    tracker.hand_over(|group| group.1 == "g");
+    assert_eq!(tracker.observe(Vec::new(), unix(NOW + 1)), []);
+}
+
+#[test]
 fn a_401_after_an_outage_is_another_incident_though_the_same_request_waits() {
     let change = |it: &mut Snapshot, passed| match passed {
         0..10 => it.wait(WaitingPlace::Queue, NOW, "answers 503: stopping"),

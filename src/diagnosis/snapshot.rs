@@ -11,7 +11,7 @@ use crate::election::lost_standby::LostStandby;
 use crate::election::replica_notes::{Difference, ReplicaNote};
 use crate::election::seat_history::SeatFlapping;
 use crate::election::source::{Certainty, GroupName, SourceId, TargetsFate};
-use crate::incidents::finding::Reach;
+use crate::incidents::finding::{Finding, Reach};
 use crate::incidents::kind::Kind;
 use crate::incidents::loss::Loss;
 use crate::ledger::reports::status::LedgerStatus;
@@ -240,6 +240,12 @@ impl WaitingSender {
 impl Seat {
     pub fn is_led(&self) -> bool {
         self.role == NodeRole::Leader
+    }
+
+    /// Marks a finding that only the group's leader can make.
+    pub fn as_leader(&self, found: Finding) -> Finding {
+        let group = self.parent.as_ref().unwrap_or(&self.name);
+        Finding { led_group: self.is_led().then(|| group.labels()), ..found }
     }
 
     pub fn is_leaderless(&self) -> bool {

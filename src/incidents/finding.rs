@@ -83,6 +83,8 @@ pub struct Finding {
     pub since: Option<UnixMillis>,
     /// When it was last seen to be the case, if nothing has shown since then whether it still is.
     pub unconfirmed_since: Option<UnixMillis>,
+    /// The whole group, if only its leader can find this. The next leader continues the incident.
+    pub led_group: Option<GroupLabels>,
     /// Names the problem that this finding shares with its cause or its effects.
     pub problem: Option<String>,
     /// A storage's outage can make healthy senders look like this.
@@ -132,6 +134,7 @@ impl Kind {
             timing: Timing::State { grace: Millis(0) },
             since: None,
             unconfirmed_since: None,
+            led_group: None,
             reach: None,
             problem: None,
             may_follow_from_outage: false,

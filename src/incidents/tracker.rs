@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 
 use crate::base::time::{Millis, UnixMillis};
-use crate::incidents::finding::{Finding, Key, Timing};
+use crate::incidents::finding::{Finding, GroupLabels, Key, Timing};
 use crate::incidents::kind::Severity;
 
 /// More than twice the longest pause between Prometheus' retries.
@@ -113,9 +113,9 @@ impl Tracker {
         }
     }
 
-    /// Drops the open incidents that another node continues. They have not ended.
-    pub fn hand_over(&mut self, is_meant: impl Fn(&Key) -> bool) {
-        self.open.retain(|key, _| !is_meant(key));
+    /// Drops the open incidents that the next leaders of some groups continue. They have not ended.
+    pub fn hand_over(&mut self, is_given_up: impl Fn(&GroupLabels) -> bool) {
+        self.open.retain(|_, it| !it.finding.led_group.as_ref().is_some_and(&is_given_up));
     }
 
     fn reopen(&mut self, key: &Key, at: UnixMillis) -> Option<Incident> {
