@@ -4,11 +4,6 @@
 //! together. A *span* is a distance of over two rounds between them, as when both replicas restart in
 //! an outage. It is reported once scrapes have come at the old interval again: the interval may have
 //! been raised instead.
-//!
-//! # Limits
-//!
-//! A span that is not due yet ends with its leader. So a gap during an outage of the storage can
-//! go unlisted if the leader changes too.
 
 use crate::base::limits::SENDER_BATCH_WAIT_MAX;
 use crate::base::time::Millis;
@@ -28,10 +23,14 @@ pub struct Undelivered {
 }
 
 impl Undelivered {
-    /// Takes all up to this time, and up to the newest known scrape, as delivered to another process.
+    /// Takes all up to this time as delivered to another process. That has reported no later span, as
+    /// in an outage of the storage.
     pub fn resume(&mut self, time: Option<i64>) {
         self.newest = self.newest.max(time.map(|it| (it, false)));
-        self.spans.clear();
+        self.spans.retain_mut(|[from, to]| {
+            *from = time.map_or(*to, |it| it.max(*from));
+            from < to
+        });
         self.whole_since = self.newest.map(|it| it.0);
     }
 
@@ -100,6 +99,17 @@ mod tests {
         assert!(seat.poll(29, 7).is_empty(), "a backlog is on its way");
         assert_eq!(seat.poll(89, 7), [[29, 60]]);
         assert!(seat.poll(89, 7).is_empty());
+    }
+
+    #[test]
+    fn the_next_leader_reports_only_the_spans_after_what_the_last_one_has_stored() {
+        for (stored, expected) in
+            [(Some(35), &[[39, 60]][..]), (Some(45), &[[45, 60]]), (Some(60), &[]), (None, &[])]
+        {
+            let mut seat = after((0..10).chain(30..40).chain(60..90));
+            seat.resume(stored);
+            assert_eq!(seat.poll(89, 7), expected, "{stored:?}");
+        }
     }
 
     #[test]
