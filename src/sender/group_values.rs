@@ -165,8 +165,9 @@ impl GroupValues {
     /// Describes each address whose `up` series have several values, since traffic alone can't prove
     /// what those are.
     pub fn doubts(&self) -> BTreeSet<String> {
-        let clients = self.tenants.values().flat_map(|it| &it.clients);
-        let doubt = |((address, _), client): (&(IpAddr, Name), &Client)| {
+        let clients =
+            self.tenants.iter().flat_map(|(name, it)| it.clients.iter().map(move |it| (name, it)));
+        let doubt = |(tenant, ((address, _), client)): (&Name, (&(IpAddr, Name), &Client))| {
             // A value that has come only without `up` is an exporter's if it has come with another.
             let is_open = |(name, it): &(&Name, &client::Value)| {
                 client.counted(name) > 0 || it.in_request.is_none()
@@ -181,6 +182,12 @@ impl GroupValues {
                      --trusted-proxies. If it is a relay, or one value is a label of some targets only, set highlander_group",
                     shown(one),
                     shown(other)
+                ),
+                ([group], Some(value)) if self.is_own(tenant, value) => format!(
+                    "series with the value '{}' in --group-labels count as part of group '{}' if they come from {address}, \
+                     although that value is a group too. Give each sender at that address a highlander_group",
+                    shown(value),
+                    shown(group)
                 ),
                 ([group], Some(value)) => format!(
                     "series with the value '{}' in --group-labels count as part of group '{}', whose senders have \

@@ -108,6 +108,17 @@ fn a_server_with_a_known_exporter_is_no_ruler_before_its_first_up() {
 }
 
 #[test]
+fn the_note_on_a_value_that_is_a_group_too_names_the_address() {
+    let values = &mut GroupValues::default();
+    Line::at(1).send(values, "east+123, west*1");
+    let names_address =
+        |values: &GroupValues| values.doubts().iter().any(|it| it.contains("from 0.0.0.1"));
+    assert!(values.doubts().len() == 1 && !names_address(values));
+    Line::at(2).send(values, "west+456");
+    assert!(names_address(values));
+}
+
+#[test]
 fn an_established_value_stays_while_it_has_targets_and_ends_without_them() {
     let values = &mut GroupValues::default();
     let mut rounds = |seconds: std::ops::Range<u64>, request| {
