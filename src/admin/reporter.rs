@@ -122,6 +122,7 @@ impl Reporter {
         let pieces = pieces.filter_map(|(from, bytes)| {
             Some((from, serde_json::from_slice::<Value>(&bytes).ok()?))
         });
+        let mut facts = Vec::new();
         for (from, piece) in pieces {
             match Loss::from_json(&piece["loss"]) {
                 Some(loss) => {
@@ -129,17 +130,19 @@ impl Reporter {
                     self.state.ledgers.context.losses.on_reported(Loss { node, ..loss });
                 }
                 None => match Fact::deserialize(&piece["sender"]) {
-                    Ok(fact) => {
-                        self.state.ledgers.context.values.all.lock_blocking().on_fact(fact, now)
-                    }
+                    Ok(fact) => facts.push(fact),
                     Err(_) => self.peers.on_report_piece(from, piece, now),
                 },
             }
         }
         let has_joined = self.peers.on_members(&living, now, unix_now);
         self.state.peers.store(Arc::new(self.peers.clone()));
+        // A leader must not find an absence without the node that has witnessed it.
+        let mut values = self.state.ledgers.context.values.all.lock_blocking();
+        values.oldest_peer_began = self.peers.oldest_began();
+        facts.into_iter().for_each(|it| values.on_fact(it, now));
         if has_joined {
-            self.state.ledgers.context.values.all.lock_blocking().on_node_joined(now);
+            values.on_node_joined(now);
             self.unsent_facts.clear();
         }
         has_joined

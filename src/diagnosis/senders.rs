@@ -151,12 +151,12 @@ fn replicas_down(seat: &Seat, time: Time) -> Vec<Finding> {
         if heard(name).is_some_and(|it| it > lost.since && time.now.since(it) < QUIET) {
             continue;
         }
-        let since = heard(name).max(lost.last_heard.get(name).copied()).unwrap_or(lost.since);
-        let mut found = down(name, time.unix_at(since));
+        let since = heard(name).map(|it| time.unix_at(it)).max(lost.last_heard.get(name).copied());
+        let mut found = down(name, since.unwrap_or(time.unix_at(lost.since)));
         if let Some(promoted) = seat.promoted_source().filter(|it| *it.name != **name) {
             let left = promoted.name.escape_debug();
             found.text += &format!(". Only '{left}' is left, so there is no standby");
-            if time.now.since(lost.since) >= SOURCE_MISSED_AFTER {
+            if lost.age(time.now) >= SOURCE_MISSED_AFTER {
                 found.severity = Severity::Wrong;
             }
         }

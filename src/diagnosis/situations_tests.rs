@@ -166,8 +166,13 @@ impl Snapshot {
 
     /// Loses `b` at this second, five seconds after its last request, and forgets it.
     fn lose_standby(&mut self, at: u64) {
-        let last_heard = [("b".to_owned(), second(at - 5))].into();
-        let lost = LostStandby { names: vec!["b".into()], since: second(at), last_heard };
+        let last_heard = [("b".to_owned(), unix(at - 5))].into();
+        let lost = LostStandby {
+            names: vec!["b".into()],
+            since: second(at),
+            last_heard,
+            ..LostStandby::default()
+        };
         (self.seat().lost_standby, _) = (Some(Arc::new(lost)), self.seat().sources.pop());
     }
 

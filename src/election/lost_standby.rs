@@ -5,15 +5,15 @@
 //!
 //! # Limits
 //!
-//! Only a group's leader tracks its standbys, and the next one inherits only their losses. So if a leader
-//! and a replica die together, no node reports that replica. The alert `HighlanderNoStandby` covers
-//! that case. If three sources end one after the other, the first is never reported.
+//! If a replica dies together with the leader, the next leader knows of it only from its copies. Without
+//! those, only the alert `HighlanderNoStandby` shows the loss. If three sources end one after the other,
+//! the first is never reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::base::limits::STANDBY_REMEMBERED;
-use crate::base::time::Millis;
+use crate::base::time::{Millis, UnixMillis};
 
 /// Live sources of a group when it last had more than one.
 #[derive(Clone, Debug, Default)]
@@ -28,8 +28,17 @@ pub struct LostStandby {
     pub names: Vec<String>,
     /// When the group last had a standby.
     pub since: Millis,
+    /// The time by which that precedes this process, whose clock begins at 0.
+    pub before_start: Millis,
     /// The last request of each, which stays known after the source is forgotten.
-    pub last_heard: BTreeMap<String, Millis>,
+    pub last_heard: BTreeMap<String, UnixMillis>,
+}
+
+impl LostStandby {
+    /// Returns for how long the group has had no standby.
+    pub fn age(&self, now: Millis) -> Millis {
+        now.since(self.since).after(self.before_start)
+    }
 }
 
 impl StandbyTracker {

@@ -108,6 +108,8 @@ pub struct SourceState {
     /// The best of its requests to this process. `None` before the first.
     certainty: AtomicCell<Option<Certainty>>,
     disproof: AtomicCell<Option<Disproof>>,
+    /// The former leader's copies show that it had been pushing until that leader's end.
+    was_live_at_takeover: AtomicBool,
     targets_fate: AtomicCell<TargetsFate>,
     /// Id of the seat that the source was moved to; 0 if it was never moved.
     seat: AtomicU64,
@@ -222,6 +224,7 @@ impl SourceState {
             is_placed: AtomicBool::new(false),
             certainty: AtomicCell::new(None),
             disproof: AtomicCell::new(None),
+            was_live_at_takeover: AtomicBool::new(false),
             targets_fate: AtomicCell::new(TargetsFate::Unwatched),
             seat: AtomicU64::new(0),
             lacking_series_streak: AtomicU32::new(0),
@@ -570,6 +573,15 @@ impl SourceState {
         self.expected_within.store(silence_max.0, Ordering::Relaxed);
         self.expected_since.store(now.0, Ordering::Relaxed);
         self.bell.ring();
+    }
+
+    pub fn was_live_at_takeover(&self) -> bool {
+        // Relaxed, here and below: the next tick corrects a stale read.
+        self.was_live_at_takeover.load(Ordering::Relaxed)
+    }
+
+    pub fn set_live_at_takeover(&self, was_live: bool) {
+        self.was_live_at_takeover.store(was_live, Ordering::Relaxed);
     }
 
     /// Stores a summary from another process. If two cores race, either summary will do.

@@ -1,12 +1,13 @@
 //! Passes a group's [absences](crate::sender::absences) on from each leader to the next.
 
-use crate::base::limits::CLOCKS_DRIFT_MAX;
+use crate::base::limits::{CLOCKS_DRIFT_MAX, STANDBY_REMEMBERED};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
 use crate::election::lost_standby::LostStandby;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::sender::absences::{Absence, Absent};
+use crate::sender::facts::Values;
 
 /// Returns since when a group has been silent, under its leader and those before. `own` is what
 /// this node has found, and `last_request` the last one that has reached this process.
@@ -43,15 +44,12 @@ pub fn continue_silence(
 pub struct StandbyExchange {
     /// The time of the entry that this leader has last read or written.
     noted_at: Option<i64>,
-    /// The standbys that were lost before this process began.
+    /// The standbys that are no longer missed.
     cleared: Vec<String>,
 }
 
 impl StandbyExchange {
     /// Returns the standbys that another leader has lost, once.
-    ///
-    /// A loss from before this process is left out: a restart of all nodes is the way to stop the
-    /// reports about a standby that was removed on purpose.
     pub fn inherit(
         &mut self,
         seat: &GroupState,
@@ -62,21 +60,38 @@ impl StandbyExchange {
         let entry = values.absences.get(&(seat.name.labels(), Absent::Standbys), at.unix_now)?;
         (self.noted_at.replace(entry.noted_at) != Some(entry.noted_at)).then_some(())?;
         let Absence { since, last_heard } = entry.absence.as_ref()?;
-        let monotonic = |time: i64| {
-            at.now.since(Millis(at.unix_now.0.saturating_sub(time).max(0).unsigned_abs()))
-        };
-        let last_heard = last_heard.iter().map(|(name, time)| (name.clone(), monotonic(*time)));
-        let names = last_heard.clone().map(|it| it.0).collect();
-        let lost =
-            LostStandby { names, since: monotonic(*since), last_heard: last_heard.collect() };
-        if lost.since == Millis(0) {
-            self.cleared = lost.names;
-            return None;
-        }
-        Some(lost)
+        let age = Millis(at.unix_now.0.saturating_sub(*since).max(0).unsigned_abs());
+        Some(LostStandby {
+            names: last_heard.keys().cloned().collect(),
+            since: at.now.since(age),
+            before_start: age.since(at.now),
+            last_heard: last_heard
+                .iter()
+                .map(|(name, it)| (name.clone(), UnixMillis(*it)))
+                .collect(),
+        })
     }
 
-    /// Returns whether a standby's loss was left out. The journal may still name it.
+    /// Ends an inherited loss after a day, or once all nodes have restarted since. That is the way to
+    /// stop the reports about a standby that was removed on purpose. Returns whether it has ended.
+    pub fn clear_if_old(
+        &mut self,
+        lost: &LostStandby,
+        context: &LedgerContext,
+        at: Moment,
+    ) -> bool {
+        let since = at.unix_now.before(lost.age(at.now));
+        let has_no_witness = |it: &Values| it.oldest_peer_began.is_none_or(|began| began > since);
+        let is_old = lost.before_start > Millis(0)
+            && (lost.age(at.now) >= STANDBY_REMEMBERED
+                || context.values.all.try_lock().is_some_and(|it| has_no_witness(&it)));
+        if is_old {
+            self.cleared.clone_from(&lost.names);
+        }
+        is_old
+    }
+
+    /// Returns whether a standby's loss was ended. The journal may still name it.
     pub fn has_cleared(&self, name: &str) -> bool {
         self.cleared.iter().any(|it| it == name)
     }
@@ -94,9 +109,10 @@ impl StandbyExchange {
             return;
         }
         let absence = seat.lost_standby().map(|lost| {
-            let heard = |name: &String| lost.last_heard.get(name).copied().unwrap_or(lost.since);
-            let last_heard = lost.names.iter().map(|it| (it.clone(), at.unix_at(heard(it)).0));
-            Absence { since: at.unix_at(lost.since).0, last_heard: last_heard.collect() }
+            let since = at.unix_now.before(lost.age(at.now));
+            let heard = |name: &String| lost.last_heard.get(name).unwrap_or(&since).0;
+            let last_heard = lost.names.iter().map(|it| (it.clone(), heard(it)));
+            Absence { since: since.0, last_heard: last_heard.collect() }
         });
         values.absences.note(key.clone(), absence, at.unix_now);
         self.noted_at = values.absences.get(&key, at.unix_now).map(|it| it.noted_at);

@@ -213,8 +213,11 @@ impl GroupMonitor {
             return group.set_lost_standby(None);
         }
         let (groups, now) = (&context.groups, at.now);
-        let inherited = self.standby_exchange.inherit(group, context, at).map(Arc::new);
-        let before = inherited.clone().or_else(|| group.lost_standby()).unwrap_or_default();
+        let mut inherited = self.standby_exchange.inherit(group, context, at).map(Arc::new);
+        let mut before = inherited.clone().or_else(|| group.lost_standby()).unwrap_or_default();
+        if self.standby_exchange.clear_if_old(&before, context, at) {
+            (inherited, before, self.standby_tracker) = Default::default();
+        }
         // A new leader gives all sources time to reach it, though some were lost before.
         let is_still_lost = |it: &SourceState| {
             let name = &*it.name_without_port;
@@ -236,7 +239,8 @@ impl GroupMonitor {
             let lost_after = history.pauses.lost_after(&presence, expiry);
             let is_live = lost_after.is_none_or(|after| presence.silence(now) < after);
             if is_live && live.insert(source.name_without_port.clone()) {
-                known += usize::from(history.pauses.observed_duration() >= PAUSE_HISTORY_MIN);
+                let is_observed = history.pauses.observed_duration() >= PAUSE_HISTORY_MIN;
+                known += usize::from(is_observed || source.was_live_at_takeover());
             }
         }
         inherited.iter().for_each(|it| self.standby_tracker.resume(it, &live));
@@ -253,16 +257,18 @@ impl GroupMonitor {
             }
         }
         let mut lost = self.standby_tracker.on_tick(live, known, now);
-        if let Some(LostStandby { names, last_heard, .. }) = &mut lost {
+        if let Some(LostStandby { names, since, before_start, last_heard }) = &mut lost {
+            if *since == before.since {
+                *before_start = before.before_start;
+            }
             last_heard.clone_from(&before.last_heard);
             last_heard.retain(|name, _| names.contains(name));
             for source in group.sources().all.iter().filter(|it| !is_still_lost(it)) {
                 let (name, heard) =
                     (source.name_without_port.to_string(), source.presence().last_heard);
-                if names.contains(&name)
-                    && heard > last_heard.get(&name).copied().unwrap_or_default()
-                {
-                    last_heard.insert(name, heard);
+                if names.contains(&name) && heard > Millis(0) {
+                    let heard = at.unix_at(heard);
+                    last_heard.entry(name).and_modify(|it| *it = heard.max(*it)).or_insert(heard);
                 }
             }
         }

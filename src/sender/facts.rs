@@ -37,6 +37,8 @@ pub struct Values {
     pub dropped: DroppedGroups,
     pub disproved: DisprovedSources,
     pub absences: Absences,
+    /// The start of the other node that has been running for longest.
+    pub oldest_peer_began: Option<UnixMillis>,
     node_joined_at: Option<Millis>,
 }
 

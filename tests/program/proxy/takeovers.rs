@@ -58,6 +58,15 @@ fn hand_over(leader: Rig, next: &Rig) {
     });
 }
 
+/// Has these servers repeat one round, so that they stay alive.
+fn push_for(seconds: i64, servers: &mut [&mut Server]) {
+    let end = now_ms() + 1000 * seconds;
+    while now_ms() < end {
+        servers.iter_mut().for_each(|it| _ = it.push(0));
+        sleep(Duration::from_millis(100));
+    }
+}
+
 /// Waits for an open incident, and returns its start.
 fn start_of(kind: &str, rig: &Rig) -> i64 {
     let mut start = None;
@@ -115,13 +124,6 @@ fn a_lost_standby_stays_lost_at_a_takeover_until_all_nodes_have_restarted() {
     let start = now_ms();
     let [mut a, mut b] =
         [("a", &second), ("b", &second)].map(|(name, rig)| Server::new(rig, name, 1, start));
-    let push_for = |seconds: i64, servers: &mut [&mut Server]| {
-        let end = now_ms() + 1000 * seconds;
-        while now_ms() < end {
-            servers.iter_mut().for_each(|it| _ = it.push(0));
-            sleep(Duration::from_millis(100));
-        }
-    };
     push_for(6, &mut [&mut a, &mut b]);
     drop(b);
     push_for(3, &mut [&mut a]);
@@ -223,4 +225,51 @@ fn a_leader_that_hands_over_does_not_call_a_silence_resolved() {
         incidents.all(|it| it["kind"] != "nothing_promoted" || it["end"].is_null()),
         "{status:#}"
     );
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
+fn a_replica_that_ends_with_its_leader_is_missed_also_after_that_node_leads_again() {
+    let storage = Storage::start(|_| Verdict::take());
+    let nodes = Nodes { storage: &storage, ports: ports(2), change: soon_lost };
+    let [first, second] = nodes.start_both();
+    let start = now_ms() - 3_600_000;
+    let mut pair =
+        [("a", &second), ("b", &first)].map(|(name, rig)| Server::new(rig, name, 1, start));
+    let mut round = 0;
+    until("the next leader has copies of both, which are known as replicas", || {
+        play(&mut pair, round..round + 1);
+        round += 1;
+        sleep(Duration::from_millis(100));
+        let groups = second.proxy.running.admin_state.groups.all();
+        let sources = Vec::from_iter(groups.values().flat_map(|it| it.sources().all.clone()));
+        let seats = sources.iter().filter_map(|it| it.inherited()?.summary.seat.clone());
+        seats.filter(|it| it.is_placed).count() == 2
+    });
+    first.stop();
+    let [mut a, _] = pair;
+    let missed_since = |rig: &Rig, a: &mut Server| {
+        let mut since = None;
+        until("b is missed", || {
+            push_for(1, &mut [a]);
+            let status = rig.status();
+            let mut all = status["incidents"].as_array().into_iter().flatten();
+            let own =
+                all.find(|it| it["name"] == "b" && it["node"].is_null() && it["end"].is_null());
+            since = own.and_then(|it| it["start"].as_i64());
+            since.is_some()
+        });
+        since.unwrap_or_default()
+    };
+    let began = missed_since(&second, &mut a);
+
+    let third = nodes.start(0);
+    third.proxy.await_turn();
+    push_for(3, &mut [&mut a]);
+    until("the restarted node leads", || {
+        second.ctl(&["handover"]);
+        push_for(1, &mut [&mut a]);
+        third.status()["groups"][0]["lead"] == "us"
+    });
+    assert!(missed_since(&third, &mut a).abs_diff(began) < 100, "{:#}", third.status());
 }
