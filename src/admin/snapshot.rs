@@ -11,6 +11,7 @@ use crate::diagnosis::notes::Remarks;
 use crate::diagnosis::snapshot::{
     Failover, ListedLoss, Process, Queue, Seat, Snapshot, Source, Storage, Time, WaitingSender,
 };
+use crate::election::clock_offset::ClockBasis;
 use crate::election::group_state::{GroupState, Naming};
 use crate::election::group_view::NodeRole;
 use crate::election::replica_notes::Difference;
@@ -205,6 +206,7 @@ fn source(
         refusals: source.refusals.reportable_reasons(now),
         clock_offset: source.clock_offset_ms().map(|ms| (ms, source.clock_basis())),
         has_sent_remote_write: source.has_sent_remote_write(),
+        has_sent_up: source.clock_basis() == ClockBasis::Up,
         has_sent_other: source.has_sent_other(),
         is_discarded: discarded > 0 && now.since(last_discarded) < SCRAPE_INTERVAL_MAX,
         other_credentials,

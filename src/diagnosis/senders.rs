@@ -30,6 +30,9 @@ pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
                 own.extend(found.map(|it| if is_first_shard { of_first_shard(it) } else { it }));
             }
         }
+        if is_of_rulers(seat) {
+            own = Vec::from_iter(own.into_iter().map(Finding::unless_outage));
+        }
         own.extend(replicas::mismatches(seat));
         own = Vec::from_iter(own.into_iter().map(|it| seat.as_leader(it)));
         for doubt in seat.doubts.iter().filter(|it| it.is_fault()) {
@@ -62,6 +65,14 @@ pub fn notes(snapshot: &Snapshot) -> impl Iterator<Item = String> {
         let doubts = seat.doubts.iter().filter(is_shown);
         doubts.map(|it| format!("in {} {}", describe_group(&seat.name), it.text()))
     })
+}
+
+/// Rulers query the storage, and so have nothing to send while that is down.
+fn is_of_rulers(seat: &Seat) -> bool {
+    let mut heard = seat.sources.iter().filter(|it| it.certainty.is_some()).peekable();
+    seat.ledger.parses_bodies_since.is_some()
+        && heard.peek().is_some()
+        && heard.all(|it| !it.has_sent_up)
 }
 
 /// A source that is still expected back may have been a shard, too.

@@ -58,6 +58,7 @@ fn healthy(now: u64) -> Snapshot {
         refusals: Vec::new(),
         clock_offset: None,
         has_sent_remote_write: true,
+        has_sent_up: true,
         has_sent_other: false,
         is_discarded: false,
         other_credentials: Vec::new(),
@@ -181,6 +182,15 @@ impl Snapshot {
         self.seat().promoted = None;
         self.seat().sources.iter_mut().for_each(|it| it.last_heard = second(490));
         self.retirements.push((self.seats[0].name.clone(), unix(at)));
+    }
+
+    /// Loses `b` during an outage, while the ledger reads the requests of `a`.
+    fn lose_standby_in_outage(&mut self, has_sent_up: bool) {
+        self.outage();
+        self.lose_standby(NOW - 40);
+        self.ledger().parses_bodies_since = Some(second(1));
+        let promoted = &mut self.seat().sources[0];
+        (promoted.certainty, promoted.has_sent_up) = (Some(Certainty::Certain), has_sent_up);
     }
 
     fn lose_node(&mut self, at: u64) {
@@ -340,6 +350,8 @@ const SITUATIONS: &[Situation] = &[
     ("a first round had made a source of a target's value", |it| {
         (it.seat().unrelated, it.seat().sources[1].certainty) = (Some(["b".into(), "a".into()]), Some(Certainty::Guessed));
     }, WELL, &["!in common"]),
+    ("a ruler falls silent in an outage", |it| it.lose_standby_in_outage(false), "storage 's' is failing", &["!no standby"]),
+    ("a replica dies in an outage", |it| it.lose_standby_in_outage(true), "storage 's' is failing (and 1 more problem)", &["no standby"]),
     ("no common series", |it| it.seat().unrelated = Some(["b".into(), "a".into()]),
         "the senders in group 'g' are not replicas of each other", &["senders 'b' and 'a'"]),
     ("a request of an unknown replica", |it| {

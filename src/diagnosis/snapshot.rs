@@ -204,6 +204,8 @@ pub struct Source {
     /// How far its clock is ahead of ours, in milliseconds, and what shows that.
     pub clock_offset: Option<(i64, ClockBasis)>,
     pub has_sent_remote_write: bool,
+    /// Only known while the ledger reads its requests.
+    pub has_sent_up: bool,
     /// It has sent another protocol, such as OTLP.
     pub has_sent_other: bool,
     /// Some of its requests were discarded unread lately.

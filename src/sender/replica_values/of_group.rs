@@ -531,7 +531,7 @@ impl ValuesOfGroup {
 
     /// Returns a sender that has long shared `value`'s address, and has other targets.
     fn unlike_sender_at(&self, client: ClientId, value: &ReplicaValue) -> Option<&ReplicaValue> {
-        let known = self.values.get(value)?;
+        let known = self.values.get(value).filter(|it| it.has_up_from(client))?;
         self.is_due(known.heard_at, |it| matches!(it, Doubt::SharedAddress { .. })).then_some(())?;
         let is_unlike = |(other, it): &(&ReplicaValue, &KnownValue)| {
             let is_compared =

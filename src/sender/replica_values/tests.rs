@@ -196,3 +196,16 @@ fn the_note_on_a_shared_address_ends_when_its_senders_turn_out_to_be_replicas() 
     drop(all);
     assert_eq!(note(&values, Millis(60_000)), "");
 }
+
+#[test]
+fn a_ruler_at_a_servers_address_is_not_said_to_have_other_targets() {
+    let values = RefCell::default();
+    let mut clients = [(); 2].map(|()| Client::new(&values, "host"));
+    for now in (0..4).map(|it| Millis(it * 60_000)) {
+        for (client, request) in clients.iter_mut().zip(["a+", "ruler"]) {
+            client.now = now;
+            client.push(request);
+        }
+        assert_eq!(note(&values, now), "");
+    }
+}
