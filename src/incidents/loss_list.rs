@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::base::fairness;
 use crate::base::limits::LOSSES_MAX;
-use crate::base::time::UnixMillis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::assumptions::{Assumption, Assumptions};
 pub use crate::incidents::finding::GroupLabels;
 use crate::incidents::loss::WITHDRAWN_MESSAGE;
@@ -65,6 +65,13 @@ impl LossList {
     /// Like [`LossList::add`], for a loss of which neither samples nor requests could be counted.
     pub fn add_uncounted(&self, loss: Loss) {
         self.entries.update(|list| list.add(loss.clone()));
+    }
+
+    /// Returns whether an entry of this kind has the loss' time already, but for `slack` at each end.
+    pub fn covers(&self, loss: &Loss, slack: Millis) -> bool {
+        let has_time =
+            |it: &Loss| it.from.before(slack) <= loss.from && loss.to <= it.to.after(slack);
+        self.entries.load().all.iter().any(|it| it.is_same_kind(loss) && has_time(it))
     }
 
     /// Saves an endpoint's error message for the loss that a ledger reports if the throttling
@@ -375,6 +382,20 @@ mod tests {
             Vec::from_iter(list.all().iter().map(|it| (it.from.0, it.noted, it.acknowledged)));
         let now = Some(UnixMillis(12));
         assert_eq!(listed, [(11, None, None), (10, now, now), (5, Some(UnixMillis(9)), None)]);
+    }
+
+    #[test]
+    fn an_entry_covers_only_its_own_groups_time() {
+        let list = LossList::default();
+        list.add(rejected("a", 100).between(20, 60));
+        let covers =
+            |group, from, to| list.covers(&rejected(group, 100).between(from, to), Millis(5));
+        assert!(
+            covers("a", 15, 65)
+                && !covers("a", 14, 60)
+                && !covers("a", 20, 66)
+                && !covers("b", 20, 60)
+        );
     }
 
     #[test]

@@ -83,7 +83,11 @@ impl LedgerDriver {
         now: UnixMillis,
     ) {
         let loss = Loss::new(LossCause::Undelivered, MESSAGE.into(), now).between(from, to);
-        self.context.losses.add_uncounted(Loss { group: Some(seat), ..loss });
+        let loss = Loss { group: Some(seat), ..loss };
+        // A shard's gap shows in all its scrapes, and later again in the sample of its targets.
+        if !self.context.losses.covers(&loss, SENDER_BATCH_WAIT_MAX) {
+            self.context.losses.add_uncounted(loss);
+        }
     }
 
     pub(super) fn report_undelivered(&mut self, now: UnixMillis) {
