@@ -20,7 +20,8 @@ pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
     let (mut all, mut silent) = (Vec::from_iter(lost), Vec::new());
     for seat in seats {
         let mut own = Vec::new();
-        if seat.is_confirmed {
+        // A former leader's lists last until its next tick.
+        if seat.is_confirmed && seat.is_led() {
             own.extend(replicas_down(seat, *time));
             // While other seats go on, a shard is judged by its targets.
             if !seat.sources.iter().any(|it| may_be_shard(it, seat)) || seat.is_silent_with_group {
@@ -86,8 +87,7 @@ fn may_be_shard(source: &Source, seat: &Seat) -> bool {
 /// Reports that none of the group's sources pushes any more. Only the leader sees all of them.
 fn nothing_promoted(seat: &Seat, Snapshot { retirements, time, .. }: &Snapshot) -> Option<Finding> {
     let is_awaited = |it: &Source| it.is_only_expected && seat.silence_began.is_some();
-    (seat.is_led() && (seat.promoted.is_none() || seat.promoted_source().is_some_and(is_awaited)))
-        .then_some(())?;
+    (seat.promoted.is_none() || seat.promoted_source().is_some_and(is_awaited)).then_some(())?;
     let heard = seat.sources.iter().filter(|it| !is_awaited(it)).map(|it| it.last_heard).max();
     let heard = heard.filter(|it| *it != Millis(0));
     // As a follower, this node has seen only some of the requests.
@@ -176,7 +176,7 @@ fn replicas_down(seat: &Seat, time: Time) -> Vec<Finding> {
     // An unnamed source that has restarted is known under its new address.
     let live = Vec::from_iter(seat.sources.iter().filter(|it| !it.is_lost));
     let has_pushed = seat.sources.iter().filter(|it| it.certainty > Some(Certainty::Guessed));
-    for Source { name, .. } in has_pushed.filter(|it| seat.is_led() && it.is_lost) {
+    for Source { name, .. } in has_pushed.filter(|it| it.is_lost) {
         let is_replaced =
             |since: Millis| live.iter().any(|it| it.live_since > Some(since) || it.name == *name);
         let is_missed =

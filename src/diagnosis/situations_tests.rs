@@ -352,6 +352,7 @@ const SITUATIONS: &[Situation] = &[
     }, WELL, &["!in common"]),
     ("a ruler falls silent in an outage", |it| it.lose_standby_in_outage(false), "storage 's' is failing", &["!no standby"]),
     ("a replica dies in an outage", |it| it.lose_standby_in_outage(true), "storage 's' is failing (and 1 more problem)", &["no standby"]),
+    ("the lead has just moved", |it| { it.lose_standby(NOW - 40); it.seat().role = NodeRole::Mirror }, WELL, &["!incident"]),
     ("no common series", |it| it.seat().unrelated = Some(["b".into(), "a".into()]),
         "the senders in group 'g' are not replicas of each other", &["senders 'b' and 'a'"]),
     ("a request of an unknown replica", |it| {
