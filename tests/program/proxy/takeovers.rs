@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use highlander::base::limits::CLOCKS_DRIFT_MAX;
 use highlander::cli::Cli;
 use highlander::runtime::metrics::Counter;
 use serde_json::Value;
@@ -90,7 +91,8 @@ fn a_silence_keeps_its_start_and_its_one_entry_while_all_nodes_are_replaced() {
     let start = now_ms();
     play(&mut Server::pair(&first, start), 0..1);
     let began = start_of("nothing_promoted", &first);
-    let is_near = |time: &Value| time.as_i64().is_some_and(|it| it.abs_diff(began) < 100);
+    let is_near =
+        |time: &Value| time.as_i64().is_some_and(|it| it.abs_diff(began) < CLOCKS_DRIFT_MAX.0);
     let assert_is_kept = |rig: &Rig| {
         assert!(is_near(&start_of("nothing_promoted", rig).into()), "{:#}", rig.status());
         until("one open silence is listed", || {
@@ -130,7 +132,11 @@ fn a_lost_standby_stays_lost_at_a_takeover_until_all_nodes_have_restarted() {
     let began = start_of("lost_standby", &first);
     hand_over(first, &second);
     push_for(3, &mut [&mut a]);
-    assert!(start_of("lost_standby", &second).abs_diff(began) < 100, "{:#}", second.status());
+    assert!(
+        start_of("lost_standby", &second).abs_diff(began) < CLOCKS_DRIFT_MAX.0,
+        "{:#}",
+        second.status()
+    );
 
     let third = nodes.start(0);
     third.proxy.await_turn();
@@ -199,7 +205,7 @@ fn a_replica_is_up_since_the_same_time_after_a_takeover() {
     play(&mut Server::pair(&leader, start), 0..1);
     until("the other node lists the replicas", || up_since(&other).is_some());
     let before = up_since(&other).expect("it is listed");
-    until("some time has passed", || now_ms() > before + 1_000);
+    until("some time has passed", || now_ms() > before + 2 * CLOCKS_DRIFT_MAX.0 as i64);
     leader.stop();
     until("it has taken the lead", || other.proxy.count(Counter::LeadChanges) > 0);
     let peers = &other.proxy.running.admin_state.peers;
@@ -208,7 +214,7 @@ fn a_replica_is_up_since_the_same_time_after_a_takeover() {
     play(&mut Server::pair(&other, start), 1..2);
     until("it lists the replicas itself", || up_since(&other).is_some());
     let after = up_since(&other).expect("it is listed");
-    assert!(after.abs_diff(before) < 100, "{before} has become {after}");
+    assert!(after.abs_diff(before) < CLOCKS_DRIFT_MAX.0, "{before} has become {after}");
 }
 
 #[test]
@@ -271,5 +277,9 @@ fn a_replica_that_ends_with_its_leader_is_missed_also_after_that_node_leads_agai
         push_for(1, &mut [&mut a]);
         third.status()["groups"][0]["lead"] == "us"
     });
-    assert!(missed_since(&third, &mut a).abs_diff(began) < 100, "{:#}", third.status());
+    assert!(
+        missed_since(&third, &mut a).abs_diff(began) < CLOCKS_DRIFT_MAX.0,
+        "{:#}",
+        third.status()
+    );
 }
