@@ -116,6 +116,12 @@ impl<'r> RecordContent<'r> {
         }
     }
 
+    /// Returns the record content for a request that needs no record itself, so that only its
+    /// source's state is passed on. Every release takes it for the answer to an unknown request.
+    pub fn covered() -> RecordContent<'static> {
+        RecordContent::plain(RecordKind::Answered, 0, &[])
+    }
+
     /// A record without a request.
     pub fn plain(kind: RecordKind, id: u64, body: &'r [u8]) -> RecordContent<'r> {
         let body_digest = digest_of(body);

@@ -100,9 +100,24 @@ pub fn on_held<'c>(
     let record =
         build_record(seat, source, RecordContent::held(request, &head), core.clock.unix_now());
     let written = append(core, &record, Some(request), seat, wait);
-    // In mirror mode every node gets the request from its source, unless it had to be relayed.
-    let is_copied = core.journal.copies == Some(ClusterMode::Relay) || path == Path::ThroughMirror;
-    Ok((written, if is_copied { copy(core, seat, &record) } else { None }))
+    Ok((written, if is_only_here(core, path) { copy(core, seat, &record) } else { None }))
+}
+
+/// Tells the next leader that a standby is pushing, although nothing of its request is held or sent.
+/// Otherwise one that is always behind could die with this node, and nobody would miss it.
+pub fn on_covered(core: &Rc<Core>, seat: &GroupState, source: &SourceState, path: Path) {
+    if is_only_here(core, path) {
+        copy(
+            core,
+            seat,
+            &build_record(seat, source, RecordContent::covered(), core.clock.unix_now()),
+        );
+    }
+}
+
+/// In mirror mode every node gets the request from its source, unless it had to be relayed.
+fn is_only_here(core: &Core, path: Path) -> bool {
+    core.journal.copies == Some(ClusterMode::Relay) || path == Path::ThroughMirror
 }
 
 /// Journals that a request is about to be sent, and waits for the disk (unless it is slow) and for

@@ -122,6 +122,9 @@ impl SourceConn {
             }
             None => (None, true),
         };
+        if answer.is_none() && !is_held && !is_promoted {
+            journaling::on_covered(&core, seat, source, path);
+        }
         // Only now: the next process would retry a recorded request for good, although its sender
         // has got a 5xx and may have been mended since.
         let recorded = (is_held && is_acknowledged && core.journal.is_enabled())

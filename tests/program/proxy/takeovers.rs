@@ -240,8 +240,8 @@ fn a_replica_that_ends_with_its_leader_is_missed_also_after_that_node_leads_agai
     let nodes = Nodes { storage: &storage, ports: ports(2), change: soon_lost };
     let [first, second] = nodes.start_both();
     let start = now_ms() - 3_600_000;
-    // Only a standby that is ahead has its requests held, and so copied.
-    let mut pair = [Server::new(&first, "b", 1, start), Server::new(&second, "a", 5, start + 300)];
+    // The standby is always behind, so none of its requests is held.
+    let mut pair = [Server::new(&second, "a", 5, start + 300), Server::new(&first, "b", 1, start)];
     let mut round = 0;
     until("the next leader has copies of both, which are known as replicas", || {
         play(&mut pair, round..round + 1);
@@ -253,7 +253,7 @@ fn a_replica_that_ends_with_its_leader_is_missed_also_after_that_node_leads_agai
         seats.filter(|it| it.is_placed).count() == 2
     });
     first.stop();
-    let [_, mut a] = pair;
+    let [mut a, _] = pair;
     let missed_since = |rig: &Rig, a: &mut Server| {
         let mut since = None;
         until("b is missed", || {
