@@ -84,7 +84,9 @@ impl LedgerDriver {
     ) {
         let loss = Loss::new(LossCause::Undelivered, MESSAGE.into(), now).between(from, to);
         let loss = Loss { group: Some(seat), ..loss };
-        // A shard's gap shows in all its scrapes, and later again in the sample of its targets.
+        // A shard's gap shows in its seat's scrapes, and later again in the sample of its targets.
+        // Both are needed: the first misses a shard that returns in another seat or at another
+        // leader, and the second sees only eight targets, and only groups with several seats.
         if !self.context.losses.covers(&loss, SENDER_BATCH_WAIT_MAX) {
             self.context.losses.add_uncounted(loss);
         }
@@ -122,5 +124,33 @@ impl LedgerDriver {
             passed = passed.min(now.before(settings.gap_wait).0);
         }
         Some(self.reports.undelivered.get_mut(&seat.id)?.poll(passed, distance_max(interval)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::base::limits::LOSS_ONGOING_FOR;
+    use crate::election::group_state::GroupRegistry;
+    use crate::election::source::{GroupName, SourceName, Weight};
+    use crate::ledger::io::context::LedgerContext;
+
+    #[test]
+    fn a_gap_that_both_watches_find_is_listed_once() {
+        let context = Arc::new(LedgerContext::for_test(GroupRegistry::new(1, 10)));
+        let (name, address) = (SourceName::Named(b"a"[..].into()), ([10, 0, 0, 1], 1).into());
+        let attached = context.groups.attach(&GroupName::default(), &name, Weight(0), address);
+        let (group, _) = attached.expect("there is room");
+        let ledger = LedgerDriver::new(group.clone(), context.clone(), Arc::default());
+        let mut now = UnixMillis(1_000_000);
+        // The sample of targets has other scrapes at its ends. The third gap is a new one.
+        for gap in [[100_000, 200_000], [98_000, 203_000], [300_000, 400_000]] {
+            ledger.list_undelivered(group.name.labels(), gap, now);
+            now = now.after(LOSS_ONGOING_FOR.times(2));
+        }
+        let listed = Vec::from_iter(context.losses.all().iter().map(|it| [it.from.0, it.to.0]));
+        assert_eq!(listed, [[300_000, 400_000], [100_000, 200_000]]);
     }
 }
