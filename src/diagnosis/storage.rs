@@ -288,7 +288,7 @@ fn sentence(
 ) -> String {
     let sender = match names {
         Some((group, name)) => format!("'{}' in {}", name.escape_debug(), describe_group(group)),
-        None => format!("{} (as known before the restart)", waiting.source),
+        None => format!("{} (only this ID has outlasted the restart)", waiting.source),
     };
     let requests = counted(waiting.requests, "request");
     let since = time.local(first_attempt(waiting, storage));

@@ -244,7 +244,7 @@ fn a_denied_source_holds_up_no_other_and_its_data_arrives_in_order_after_a_resta
     assert_eq!(rig.status()["endpoints"][0]["queue"]["requests"], 5);
 
     let rig = start(&storage, rig.stop());
-    rig.await_wrong(&["5 requests of replica", "as known before the restart"]);
+    rig.await_wrong(&["5 requests of replica", "only this ID has outlasted the restart"]);
     assert_eq!(both(&rig, 6), [204; 2]);
     until("the other tenant goes on", || storage.times("good").len() == 6);
     assert_eq!([7, 8].map(|at| push(&rig, "bad", "Bearer mended", at)), [204; 2]);
