@@ -31,7 +31,7 @@ pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
                 own.extend(found.map(|it| if is_first_shard { of_first_shard(it) } else { it }));
             }
         }
-        if is_of_rulers(seat) {
+        if may_be_of_rulers(seat) {
             own = Vec::from_iter(own.into_iter().map(Finding::unless_outage));
         }
         own.extend(replicas::mismatches(seat));
@@ -68,8 +68,9 @@ pub fn notes(snapshot: &Snapshot) -> impl Iterator<Item = String> {
     })
 }
 
-/// Rulers query the storage, and so have nothing to send while that is down.
-fn is_of_rulers(seat: &Seat) -> bool {
+/// Rulers query the storage, and so have nothing to send while that is down. A request does not say
+/// that it is a ruler's, so any sender without `up` is missed only after the outage.
+fn may_be_of_rulers(seat: &Seat) -> bool {
     let mut heard = seat.sources.iter().filter(|it| it.certainty.is_some()).peekable();
     seat.ledger.parses_bodies_since.is_some()
         && heard.peek().is_some()
