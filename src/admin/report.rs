@@ -28,6 +28,8 @@ pub struct Report {
     pub waiting: bool,
     pub silent: bool,
     pub trial: bool,
+    /// An endpoint's rules have dropped samples, which count as `stored`.
+    pub drops: bool,
     pub ending: bool,
     pub replicas: Vec<Component>,
     pub replicas_up: u64,

@@ -110,6 +110,8 @@ pub struct SourceState {
     disproof: AtomicCell<Option<Disproof>>,
     /// The former leader's copies show that it had been pushing until that leader's end.
     was_live_at_takeover: AtomicBool,
+    /// An endpoint has taken some of its samples since the timeline last looked.
+    was_accepted: AtomicBool,
     targets_fate: AtomicCell<TargetsFate>,
     /// Id of the seat that the source was moved to; 0 if it was never moved.
     seat: AtomicU64,
@@ -225,6 +227,7 @@ impl SourceState {
             certainty: AtomicCell::new(None),
             disproof: AtomicCell::new(None),
             was_live_at_takeover: AtomicBool::new(false),
+            was_accepted: AtomicBool::new(false),
             targets_fate: AtomicCell::new(TargetsFate::Unwatched),
             seat: AtomicU64::new(0),
             lacking_series_streak: AtomicU32::new(0),
@@ -582,6 +585,19 @@ impl SourceState {
 
     pub fn set_live_at_takeover(&self, was_live: bool) {
         self.was_live_at_takeover.store(was_live, Ordering::Relaxed);
+    }
+
+    /// Records that an endpoint has taken samples of this source.
+    pub fn on_accepted(&self) {
+        // Relaxed, here and below: the flag guards no other data. The load keeps the cache line shared.
+        if !self.was_accepted.load(Ordering::Relaxed) {
+            self.was_accepted.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether an endpoint has taken samples of this source since the last call.
+    pub fn take_accepted(&self) -> bool {
+        self.was_accepted.swap(false, Ordering::Relaxed)
     }
 
     /// Stores a summary from another process. If two cores race, either summary will do.

@@ -40,6 +40,8 @@ pub enum Answer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
     pub answer: Answer,
+    /// Some endpoint has taken samples. [`Answer::Stored`] does not show that: rules may have dropped all.
+    pub is_accepted: bool,
     /// Some endpoint is at its rate limit, whatever the sender was told.
     pub is_rate_limited: bool,
     pub direct_endpoints: usize,
@@ -66,7 +68,7 @@ impl Attempt {
             let (answer, bit) = (Answer::of(outcome), 1 << place);
             let is_failure = matches!(answer, Answer::Failed { .. } | Answer::Throttled { .. });
             match outcome {
-                Outcome::NothingSent | Outcome::Refused(Refusal::NoLeader) => {
+                Outcome::NothingSent | Outcome::Trial | Outcome::Refused(Refusal::NoLeader) => {
                     attempt.unasked |= bit
                 }
                 Outcome::Refused(_) if !is_failure => attempt.unasked |= bit,
@@ -82,6 +84,7 @@ impl Attempt {
             );
             // An endpoint that would not get these samples from any source has no say about them.
             if outcome != Outcome::NothingSent {
+                attempt.is_accepted |= answer == Answer::Stored;
                 combined = Some(combined.map_or(answer, |it: Answer| it.and(answer)));
             }
         }
@@ -91,6 +94,7 @@ impl Attempt {
     const fn with(answer: Answer) -> Attempt {
         Attempt {
             answer,
+            is_accepted: false,
             is_rate_limited: false,
             direct_endpoints: 0,
             filtered: Vec::new(),

@@ -303,7 +303,7 @@ impl<'r> RequestFormats<'r> {
     async fn send(&self, to: Recipient<'_>) -> Delivery {
         if to.endpoint().is_trial {
             to.context.counters.add_endpoint_answer(to.id.0, AnswerClass::of_status(204), None);
-            return Delivery::own(Outcome::NothingSent);
+            return Delivery::own(Outcome::Trial);
         }
         let refusal = &to.endpoint().history.version_2_unsupported;
         if self.request.protocol() == Protocol::V2 && refusal.is_on(to.context.now()) {

@@ -23,8 +23,10 @@ const SECOND: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Relabelling has dropped all series, or all were invalid, or this is a trial.
+    /// Relabelling has dropped all series, or all were invalid.
     NothingSent,
+    /// This is a trial, so the request would have been sent.
+    Trial,
     /// The request is in the endpoint's queue.
     Queued,
     /// A 2xx for the request as it came.
@@ -121,9 +123,11 @@ impl Outcome {
 
     pub fn response(self) -> Response {
         match self {
-            Outcome::NothingSent | Outcome::Queued | Outcome::StoredChanged | Outcome::GivenUp => {
-                Response::Accepted
-            }
+            Outcome::NothingSent
+            | Outcome::Trial
+            | Outcome::Queued
+            | Outcome::StoredChanged
+            | Outcome::GivenUp => Response::Accepted,
             Outcome::Stored
             | Outcome::AssumedStored
             | Outcome::Rejected
@@ -141,7 +145,7 @@ impl Outcome {
 
     pub fn severity(self) -> Severity {
         Severity::Answered(match self {
-            Outcome::NothingSent | Outcome::Queued | Outcome::StoredChanged => {
+            Outcome::NothingSent | Outcome::Trial | Outcome::Queued | Outcome::StoredChanged => {
                 return Severity::Accepted;
             }
             Outcome::Stored | Outcome::AssumedStored => WriteStatus::Taken,

@@ -788,6 +788,9 @@ impl LedgerDriver {
         if let Ticket::Forwarded(Some(batch)) | Ticket::Held(batch) = &mut outgoing.ticket {
             self.ledger.on_attempt(batch, attempt, at.now);
         }
+        if attempt.is_accepted {
+            outgoing.source.on_accepted();
+        }
         self.on_answer(outgoing, attempt.answer, at);
     }
 

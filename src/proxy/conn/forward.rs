@@ -12,7 +12,7 @@ use crate::base::time::UnixMillis;
 use crate::incidents::loss_list::{Loss, LossCause};
 use crate::proxy::conn::answer::FORWARDED;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
-use crate::proxy::fan_out::{self, RetryOwner};
+use crate::proxy::fan_out::{self, FanOutResult, RetryOwner};
 use crate::runtime::body_budget::BudgetShare;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conn::EndpointId;
@@ -113,7 +113,7 @@ impl SourceConn {
             let _in_flight = resolver.in_flight();
             fan_out::send(core, slot, resolver.group(), None, (&write, RetryOwner::Source)).await
         };
-        self.answer_forwarded((request, &write), result.answer?, None).await
+        self.answer_unread((request, &write), result).await
     }
 
     /// Reads the first timestamp of a request now and then, so that the status and the ledger know
@@ -176,6 +176,7 @@ impl SourceConn {
                     || digest_of(lent.outgoing.body()),
                     || core.now(),
                 );
+                self.resolver.source().on_accepted();
                 self.take_back(lent);
                 return self.forward_answer(request, body_bytes, FORWARDED, upstream, answer).await;
             }
@@ -208,7 +209,19 @@ impl SourceConn {
         };
         let delivery = fan_out::settle(delivery, to, write, (RetryOwner::Source, 1));
         let result = fan_out::combine(core, &context, [(0, delivery)]);
-        self.answer_forwarded((request, write), result.answer?, None).await
+        self.answer_unread((request, write), result).await
+    }
+
+    /// Responds to a remote write request that no ledger has seen.
+    async fn answer_unread(
+        &mut self,
+        requests: (&InboundRequest, &WriteRequest),
+        FanOutResult { answer, attempt }: FanOutResult,
+    ) -> Result<Persistence, RequestError> {
+        if attempt.is_accepted {
+            self.resolver.source().on_accepted();
+        }
+        self.answer_forwarded(requests, answer?, None).await
     }
 
     /// Rewrites a common head for the endpoint `to`. The result has a `Content-Length`, even if the

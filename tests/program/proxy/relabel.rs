@@ -51,6 +51,9 @@ fn each_endpoint_gets_its_own_part_of_forwarded_and_filled_scrapes() {
         [own.times("work"), own.times("work")]
     );
     until("each up is counted", || dropped(&rig.proxy) == Some(10.0));
+    until("the count does not call them stored", || {
+        rig.status().to_string().contains("20 stored or dropped by write_relabel_configs")
+    });
     assert_eq!(losses(&rig), [""; 0]);
 }
 
@@ -81,6 +84,31 @@ fn dropped_series_are_acknowledged_in_an_outage_and_never_count_as_lost() {
     assert_eq!([push(&["other"]), push(&["work", "x"])], [204, 400]);
     assert!(has_answered());
     assert_eq!(rig.status()["losses"][0]["samples"], 1);
+}
+
+#[test]
+fn the_timeline_shows_a_replica_as_stored_only_once_a_storage_has_taken_its_samples() {
+    // A lone replica is forwarded unread, and a pair goes through the ledger.
+    for replicas in [&[("a", 5)][..], &[("a", 5), ("b", 1)]] {
+        let storage = Storage::start(|_| Verdict::take());
+        let (rig, start) = (rig_of(&[stanza(&storage.endpoint, "", &[RULES])]), long_ago_ms());
+        let mut times = (start..).step_by(10_000);
+        let mut cells_after = |series: &str| {
+            let body = scrape(&[series], times.next().expect("it is endless"));
+            for (name, weight) in replicas {
+                assert_eq!(rig.proxy.connect().ask(&request(name, *weight, "", &body)).status, 204);
+            }
+            let cells = &rig.status()["groups"][0]["last_hour"]["sources"][0]["cells"];
+            cells.as_str().unwrap_or_default().trim().to_owned()
+        };
+        // The ledger reports once a second.
+        for _ in 0..15 {
+            assert!(!cells_after("other").contains('='), "{replicas:?}");
+            std::thread::sleep(std::time::Duration::from_millis(200));
+        }
+        until("it is shown as sent", || cells_after("other").ends_with('.'));
+        until("it is shown as stored", || cells_after("work").ends_with('='));
+    }
 }
 
 #[test]

@@ -155,18 +155,15 @@ impl LedgerDriver {
             if leads {
                 totals.add(&before.1, &counts);
             }
-            let activity = match requests > before.0 {
+            let is_forwarded =
+                is_unread && seat.view().is_promoted(source.id) && !source.presence().refused;
+            // The ledger's counts include the samples that the endpoints' rules drop.
+            let activity = match source.take_accepted() {
                 _ if !leads => Activity::Silent,
-                _ if counts.filled > before.1.filled => Activity::Filled,
-                _ if counts.stored > before.1.stored => Activity::Stored,
-                true if is_unread
-                    && seat.view().is_promoted(source.id)
-                    && !source.presence().refused =>
-                {
-                    Activity::Stored
-                }
-                true => Activity::Standby,
-                false => Activity::Silent,
+                true if counts.filled > before.1.filled => Activity::Filled,
+                true if counts.stored > before.1.stored || is_forwarded => Activity::Stored,
+                _ if requests > before.0 => Activity::Standby,
+                _ => Activity::Silent,
             };
             if !timeline.has(&source.name_without_port, activity, now) {
                 Arc::make_mut(timeline).add(&source.name_without_port, activity, now);
