@@ -150,7 +150,13 @@ pub fn remarks(state: &AdminState) -> Remarks {
 }
 
 pub fn listed(state: &AdminState, loss: &Loss) -> ListedLoss {
-    ListedLoss { loss: loss.clone(), is_of_agents: repair_offer::is_of_agents(state, loss) }
+    let groups = state.groups.all();
+    let group = loss.group.as_ref().and_then(|it| groups.get(&GroupName::of_labels(it)));
+    ListedLoss {
+        loss: loss.clone(),
+        is_of_agents: repair_offer::is_of_agents(state, loss),
+        is_of_first_shard: group.is_some_and(|it| !it.seats.is_empty()),
+    }
 }
 
 fn storage(state: &AdminState, endpoint: &Endpoint, now: Millis) -> Storage {

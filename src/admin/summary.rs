@@ -99,7 +99,7 @@ impl Summary<'_> {
             }
             None if self.reports().any(|it| it.silent) => (
                 Severity::Missing,
-                "Samples may be missing: all replicas of a group are silent".into(),
+                "Samples may be missing: all replicas of a group or shard are silent".into(),
             ),
             None if self.reports().any(|it| it.waiting) => {
                 (Severity::Wrong, "No loss is known, but samples are waiting for a storage".into())
@@ -249,7 +249,7 @@ mod tests {
             (
                 vec![],
                 Report { silent: true, ..Report::default() },
-                "Samples may be missing: all replicas of a group are silent",
+                "Samples may be missing: all replicas of a group or shard are silent",
             ),
             (
                 vec![loss(LossCause::Late, 5, 25)],

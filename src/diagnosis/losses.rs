@@ -3,6 +3,7 @@
 use crate::base::text::counted;
 use crate::diagnosis::snapshot::{ListedLoss, Time};
 use crate::diagnosis::storage;
+use crate::diagnosis::words::OF_FIRST_SHARD;
 use crate::incidents::finding::{Finding, describe_group};
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss::{Loss, LossCause};
@@ -13,8 +14,8 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
     let loss = &listed.loss;
     let noted = loss.noted.filter(|_| loss.acknowledged.is_none())?;
     let verb = if loss.samples.saturating_add(loss.requests) == 1 { "was" } else { "were" };
-    let group = loss.group.as_ref().map(|it| format!(" of {}", describe_group(&it.0, &it.1)));
-    let group = group.unwrap_or_default();
+    let place = loss.group.as_ref().map(|it| describe_group(&it.0, &it.1));
+    let group = place.as_ref().map(|it| format!(" of {it}")).unwrap_or_default();
     let found = |text: String| {
         let mut found = Kind::SamplesLost.found(text).in_group(loss.group.clone());
         found.key.name = loss.endpoint.clone().unwrap_or_default();
@@ -35,7 +36,9 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
         LossCause::Silence => return None,
         LossCause::Undelivered => {
             let [from, to] = [loss.from, loss.to].map(|it| time.local(it));
-            let found = found(format!("no replica{group} sent data for {from} to {to}"));
+            let shard = place.filter(|_| listed.is_of_first_shard);
+            let whose = shard.map_or(group, |it| format!("{OF_FIRST_SHARD} in {it}"));
+            let found = found(format!("no replica{whose} sent data for {from} to {to}"));
             let remedy = match is_repairable(listed) {
                 true => {
                     "If a replica has that time in its own database, run the repair command that the status shows for this loss."
@@ -86,7 +89,7 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
 
 /// Returns false for samples that no storage takes or no sender keeps, and while the sources may still
 /// deliver them.
-pub fn is_repairable(ListedLoss { loss, is_of_agents }: &ListedLoss) -> bool {
+pub fn is_repairable(ListedLoss { loss, is_of_agents, .. }: &ListedLoss) -> bool {
     // The entry that retires a group has no length.
     let is_empty = loss.cause == LossCause::Silence && loss.from == loss.to;
     loss.noted.is_some() && loss.cause != LossCause::Invalid && !is_of_agents && !is_empty

@@ -5,7 +5,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::command::ctl_command;
 use crate::diagnosis::replicas;
 use crate::diagnosis::snapshot::{Seat, Snapshot, Source, Time};
-use crate::diagnosis::words::{describe_group, describe_replicas};
+use crate::diagnosis::words::{OF_FIRST_SHARD, describe_group, describe_replicas};
 use crate::election::lost_standby::LostStandby;
 use crate::election::source::{Certainty, GroupName, TargetsFate};
 use crate::incidents::finding::Finding;
@@ -25,10 +25,7 @@ pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
             own.extend(replicas_down(seat, *time));
             // While other seats go on, a shard is judged by its targets.
             if !seat.sources.iter().any(|it| may_be_shard(it, seat)) || seat.is_silent_with_group {
-                let is_first_shard =
-                    seat.has_other_seats && seat.parent.is_none() && !seat.is_silent_with_group;
-                let found = nothing_promoted(seat, snapshot);
-                own.extend(found.map(|it| if is_first_shard { of_first_shard(it) } else { it }));
+                own.extend(nothing_promoted(seat, snapshot));
             }
         }
         if may_be_of_rulers(seat) {
@@ -46,10 +43,7 @@ pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
         }
         all.extend(own.into_iter().map(|it| it.in_group(Some(seat.name.labels()))));
         let shards = seat.ledger.silent_seats.iter().filter(|_| seat.parent.is_none());
-        silent.extend(shards.map(|it| {
-            let found = seat.as_leader(silent_seat(&seat.name.tenant, it, *time));
-            if it.seat.as_bytes() == &*seat.name.group { of_first_shard(found) } else { found }
-        }));
+        silent.extend(shards.map(|it| seat.as_leader(silent_seat(&seat.name, it, *time))));
     }
     silent.retain(|found| all.iter().all(|it| it.key != found.key));
     [all, silent].concat()
@@ -96,29 +90,38 @@ fn nothing_promoted(seat: &Seat, Snapshot { retirements, time, .. }: &Snapshot) 
     let since = of_leaders.or_else(|| Some(time.unix_at(heard.or(seat.silent_since)?)))?;
     let group = seat.parent.as_ref().unwrap_or(&seat.name);
     retirements.iter().all(|(name, at)| name != group || *at < since).then_some(())?;
-    let place = describe_group(&seat.name);
-    let text = format!("no replica in {place} has sent anything since {}", time.local(since));
-    let found = silent(text, seat.silent_since.map(|_| &seat.name));
+    let is_first_shard =
+        seat.has_other_seats && seat.parent.is_none() && !seat.is_silent_with_group;
+    let lacking = format!("anything since {}", time.local(since));
+    let found = unsent(&seat.name, is_first_shard, &lacking, seat.silent_since.map(|_| &seat.name));
     Some(Finding { since: Some(since), ..found.fault_after(SOURCE_MISSED_AFTER) })
 }
 
 /// Reports a seat whose targets nobody sends, while other seats of its group go on.
-fn silent_seat(tenant: &[u8], shard: &SilentSeat, time: Time) -> Finding {
+fn silent_seat(group: &GroupName, shard: &SilentSeat, time: Time) -> Finding {
     let SilentSeat { seat, since, example } = shard;
-    let name = GroupName { tenant: tenant.into(), group: seat.as_bytes().into() };
-    let (place, began) = (describe_group(&name), time.local(*since));
-    let mut text = format!("no replica in {place} has sent its targets since {began}");
-    text.extend(example.as_ref().map(|[job, instance]| {
+    let name = GroupName { tenant: group.tenant.clone(), group: seat.as_bytes().into() };
+    let mut lacking = format!("its targets since {}", time.local(*since));
+    lacking.extend(example.as_ref().map(|[job, instance]| {
         let [job, instance] = [job, instance].map(|it| shown(it.as_bytes()));
         format!(", such as instance '{instance}' of job '{job}'")
     }));
-    let found = silent(text, Some(&name)).fault_after(SOURCE_MISSED_AFTER);
+    let found =
+        unsent(&name, name == *group, &lacking, Some(&name)).fault_after(SOURCE_MISSED_AFTER);
     Finding { since: Some(*since), ..found }.in_group(Some(name.labels()))
 }
 
-/// The first shard has the name of its whole group, so the headline has to say that only it is meant.
-fn of_first_shard(found: Finding) -> Finding {
-    Finding { subject: "all replicas of the first shard".into(), ..found }
+/// Says what no replica of a seat has sent. The first shard has the name of its whole group, so the
+/// words have to say that only it is meant.
+fn unsent(
+    seat: &GroupName,
+    is_first_shard: bool,
+    lacking: &str,
+    retirable: Option<&GroupName>,
+) -> Finding {
+    let (shard, place) = (if is_first_shard { OF_FIRST_SHARD } else { "" }, describe_group(seat));
+    let found = silent(format!("no replica{shard} in {place} has sent {lacking}"), retirable);
+    Finding { subject: format!("{}{shard}", found.subject), ..found }
 }
 
 /// Reports that a group has been forgotten because none of its sources pushes any more.

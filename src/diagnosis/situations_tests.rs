@@ -8,7 +8,7 @@ use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::all::{findings, unready_reasons};
-use crate::diagnosis::losses::is_repairable;
+use crate::diagnosis::losses::{self, is_repairable};
 use crate::diagnosis::senders;
 use crate::diagnosis::snapshot::*;
 use crate::election::clock_offset::ClockBasis;
@@ -127,7 +127,7 @@ impl Snapshot {
     fn lose(&mut self, cause: LossCause, message: &str) {
         let loss = Loss::new(cause, message.into(), self.time.unix_now);
         let loss = Loss { endpoint: Some("s".into()), samples: 5, ..loss };
-        self.losses.push(ListedLoss { loss, is_of_agents: false });
+        self.losses.push(ListedLoss { loss, is_of_agents: false, is_of_first_shard: false });
     }
 
     fn refuse(&mut self, source: usize, refusal: Refusal) {
@@ -334,7 +334,7 @@ const SITUATIONS: &[Situation] = &[
     ("the first shard is silent", |it| {
         let shard = SilentSeat { seat: "g".into(), since: UnixMillis(490_000), example: None };
         it.ledger().silent_seats.push(shard);
-    }, "all replicas of the first shard in group 'g' are silent", &["has sent its targets since 490"]),
+    }, "all replicas of the first shard in group 'g' are silent", &["no replica of the first shard in group 'g' has sent its targets since 490"]),
     ("a group is forgotten", |it| {
         let lost = LostStandby { names: vec!["a".into(), "b".into()], ..LostStandby::default() };
         it.lost_groups.push((it.seats.remove(0).name, Arc::new(lost)));
@@ -466,9 +466,24 @@ fn replicas_that_have_to_retry_are_not_said_to_have_different_targets() {
 }
 
 #[test]
+fn the_gap_of_a_first_shard_is_not_put_down_to_its_whole_group() {
+    let loss = Loss::new(LossCause::Undelivered, String::new(), unix(NOW));
+    let loss = Loss { group: Some((String::new(), "g".into())), ..loss };
+    for (is_of_first_shard, whose) in [(false, "of"), (true, "of the first shard in")] {
+        let listed = ListedLoss { loss: loss.clone(), is_of_agents: false, is_of_first_shard };
+        let text = losses::finding(&listed, healthy(NOW).time).expect("it is a loss").text;
+        assert!(text.starts_with(&format!("no replica {whose} group 'g' sent data")), "{text}");
+    }
+}
+
+#[test]
 fn a_silence_without_length_needs_no_repair() {
     let loss = Loss::new(LossCause::Silence, String::new(), unix(NOW));
-    let listed = |from| ListedLoss { loss: Loss { from, ..loss.clone() }, is_of_agents: false };
+    let listed = |from| ListedLoss {
+        loss: Loss { from, ..loss.clone() },
+        is_of_agents: false,
+        is_of_first_shard: false,
+    };
     assert_eq!([NOW - 60, NOW].map(|it| is_repairable(&listed(unix(it)))), [true, false]);
 }
 

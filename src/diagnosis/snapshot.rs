@@ -138,6 +138,8 @@ pub struct ListedLoss {
     pub loss: Loss,
     /// All known senders of its group are agents, which have no database to repair from.
     pub is_of_agents: bool,
+    /// It has the name of a group with several seats, which is also the name of the first.
+    pub is_of_first_shard: bool,
 }
 
 /// A group, or one of the further [seats](crate::election::seats) of a group.

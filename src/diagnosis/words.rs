@@ -3,6 +3,9 @@
 use crate::election::source::GroupName;
 use crate::incidents::finding;
 
+/// Follows "replica" where a group's name stands for its first seat alone.
+pub const OF_FIRST_SHARD: &str = " of the first shard";
+
 pub fn describe_group(GroupName { tenant, group }: &GroupName) -> String {
     finding::describe_group(&String::from_utf8_lossy(tenant), &String::from_utf8_lossy(group))
 }
