@@ -17,7 +17,7 @@ use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
 use crate::election::source::Weight;
 use crate::election::source_state::SourceState;
 use crate::incidents::kind::{Kind, Severity};
-use crate::incidents::loss_list::Loss;
+use crate::incidents::loss_list::{Loss, LossCause};
 use crate::incidents::verdict::Past;
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::io::history::HandoverRecord;
@@ -104,8 +104,13 @@ fn groups_json(
     }
     let leaderless = open.iter().find(|it| it.kind == Kind::NoLeader.name());
     let leaderless = leaderless.map_or(Severity::Note, document::Incident::severity);
+    // A queue drops the requests of all groups together.
+    let is_shared =
+        |it: &&Loss| it.cause == LossCause::Dropped && it.group.is_none() && it.endpoint.is_some();
+    let shared = Vec::from_iter(losses.iter().filter(is_shared));
     let one = |group: &Arc<GroupState>| {
-        let losses = losses_of.get(&group.name.labels()).map_or(&[][..], Vec::as_slice);
+        let own = losses_of.get(&group.name.labels()).map_or(&[][..], Vec::as_slice);
+        let losses = &[own, &shared].concat();
         let open = open_of.get(&Some(group.name.labels())).map_or(&[][..], Vec::as_slice);
         let is_failing_over = state.handover_under_way(group).is_some();
         group_json(

@@ -11,7 +11,7 @@ use crate::base::time::Millis;
 use crate::queue::format::{Sequence, segment_name};
 use crate::queue::io::disk::{Disk, DiskFault};
 use crate::queue::io::disk_queue::DiskQueue;
-use crate::queue::io::notice::QueueNotice;
+use crate::queue::io::notice::{Arrivals, QueueNotice};
 
 impl<D: Disk + Clone> DiskQueue<D> {
     /// Deletes all segments that have been sent. The mark may lag behind: records of a deleted
@@ -65,17 +65,20 @@ impl<D: Disk + Clone> DiskQueue<D> {
             let closed = self.writer.close_segment(&mut self.disk, &mut self.segments, now);
             self.note_result(closed, now);
         }
+        let next = self.segments.after(segment.number).map(|it| it.number);
+        let [from, to] =
+            [Some(segment.number), next].map(|it| self.reader.first_arrival(&mut self.disk, it?));
         let deleted = self.disk.remove_if_there(&segment_name(segment.number));
         if !self.note_result(deleted, now) {
             return false;
         }
         self.writer.forget(segment.number);
-        let behind = self.segments.after(segment.number).map_or(first, |segment| segment.number);
-        let through = Sequence(behind.0.saturating_sub(1));
+        let through = Sequence(next.unwrap_or(first).0.saturating_sub(1));
         // Requests in flight count as dropped too, although they may still reach the endpoint.
         let mut progress = self.progress.lock();
         let dropped = progress.unsent_among(segment.number, segment.last.unwrap_or(through));
-        self.notices.extend((dropped > 0).then_some(QueueNotice::Dropped(dropped)));
+        self.notices
+            .extend((dropped > 0).then_some(QueueNotice::Dropped(dropped, Arrivals { from, to })));
         progress.cursor.on_dropped(through);
         progress.write_mark();
         drop(progress);

@@ -20,7 +20,7 @@ use crate::queue::cursor::{Cursor, SendState};
 use crate::queue::format::{FRAME_BYTES, Frame, Salt, Sequence};
 use crate::queue::io::disk::{Disk, DiskFault, DiskHealth};
 use crate::queue::io::inbox::{Append, AppendError, AppendOutcome};
-use crate::queue::io::notice::QueueNotice;
+use crate::queue::io::notice::{Arrivals, QueueNotice};
 use crate::queue::io::progress::{MarkSyncer, SendProgress, SharedProgress};
 use crate::queue::io::reader::{QueueReader, QueuedRequest, ReadResult};
 use crate::queue::io::recovery::{OpenError, Recovered, recover};
@@ -251,7 +251,9 @@ impl<D: Disk + Clone> DiskQueue<D> {
         self.close_skipped_segment(now);
         let damaged = self.reader.take_damaged();
         if damaged > 0 {
-            self.notices.push(QueueNotice::Damaged(damaged));
+            let next = read.as_ref().ok().and_then(|it| Some(it.as_ref()?.meta.time));
+            let arrivals = Arrivals { from: self.reader.before_damage(), to: next };
+            self.notices.push(QueueNotice::Damaged(damaged, arrivals));
         }
         if read.is_ok() && self.read_health.on_success() {
             self.on_recovered();

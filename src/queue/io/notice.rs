@@ -2,7 +2,7 @@
 //! one per request. An endpoint's failures and a backlog are [incidents](crate::incidents) instead.
 
 use crate::base::text::counted;
-use crate::base::time::Millis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::queue::io::disk::DiskFault;
 use crate::runtime::log::Log;
 
@@ -13,13 +13,21 @@ pub enum QueueNotice {
     DiskFault(DiskFault, String),
     DiskRecovered,
     /// Number of corrupt regions that were skipped. Their records are lost.
-    Damaged(u64),
+    Damaged(u64, Arrivals),
     /// Bytes after the last complete record that were truncated at startup.
     TailCut(u64),
     /// The persisted send position is missing, so some records are sent again.
     MarkLost,
     /// Records that were deleted to make room, and may not have been sent.
-    Dropped(u64),
+    Dropped(u64, Arrivals),
+}
+
+/// The times between which lost records had arrived, as far as the records around them show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Arrivals {
+    pub from: Option<UnixMillis>,
+    /// `None` if no later record is known.
+    pub to: Option<UnixMillis>,
 }
 
 const LOG_INTERVAL: Millis = Millis(60_000);
@@ -93,7 +101,7 @@ impl QueueLogger {
                 self.log.error(&say(format!("the disk has failed: {error}")));
             }
             QueueNotice::DiskRecovered => self.log.info(&say("the disk works again".to_owned())),
-            QueueNotice::Damaged(places) => {
+            QueueNotice::Damaged(places, _) => {
                 self.log.error(&say(format!(
                     "{places} parts of its files are corrupt, and the requests in them are lost. Check the disk"
                 )));
@@ -107,7 +115,7 @@ impl QueueLogger {
                 self.log
                     .warn(&say("the position of the last sent request is lost, so some requests are sent again".to_owned()));
             }
-            QueueNotice::Dropped(records) => {
+            QueueNotice::Dropped(records, _) => {
                 self.log
                     .error(&say(format!("{} dropped to make room", counted(*records, "record"))));
             }

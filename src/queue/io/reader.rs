@@ -16,6 +16,7 @@ use std::io;
 use rustix::io::Errno;
 
 use crate::base::limits::{QUEUE_READ_TRIES_MAX, QUEUE_SEARCH_BYTES};
+use crate::base::time::UnixMillis;
 use crate::queue::format::{
     FRAME_BYTES, Frame, HEAD_BYTES, RecordMeta, Salt, Sequence, find_record, segment_name,
 };
@@ -86,6 +87,8 @@ pub struct QueueReader<D: Disk> {
     damaged_places: DamagedPlaces,
     /// Corrupt regions that have lost records, until `take_damaged` collects them.
     damaged: u64,
+    /// The arrival of the last record before those regions.
+    before_damage: Option<UnixMillis>,
 }
 
 impl<D: Disk> QueueReader<D> {
@@ -104,6 +107,7 @@ impl<D: Disk> QueueReader<D> {
             unreadable_end: None,
             damaged_places: DamagedPlaces::default(),
             damaged: 0,
+            before_damage: None,
         }
     }
 
@@ -148,6 +152,9 @@ impl<D: Disk> QueueReader<D> {
                     let end = walk.offset();
                     let number = frame.meta.sequence;
                     self.damaged += self.damaged_places.take_lost(Some(number), self.passed);
+                    if self.damaged == 0 {
+                        self.before_damage = Some(frame.meta.time);
+                    }
                     // The record was sent before a restart.
                     if number <= self.passed {
                         continue;
@@ -237,6 +244,19 @@ impl<D: Disk> QueueReader<D> {
             }
         }
         self.damaged += 1;
+    }
+
+    /// Returns the arrival of the last record that was read before any uncollected damage.
+    pub fn before_damage(&self) -> Option<UnixMillis> {
+        self.before_damage
+    }
+
+    /// Returns the arrival of a segment's first record, if that can be read.
+    pub fn first_arrival(&self, disk: &mut D, segment: Sequence) -> Option<UnixMillis> {
+        let (file, mut bytes) = (disk.open(&segment_name(segment)).ok()?, [0; FRAME_BYTES]);
+        disk.read(&file, HEAD_BYTES as u64, &mut bytes).ok()?;
+        let RecordMeta { sequence, time, .. } = Frame::decode(&bytes, self.salt)?.meta;
+        (sequence >= segment).then_some(time)
     }
 
     /// Returns whether nothing more of this segment will be read.

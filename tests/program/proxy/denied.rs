@@ -319,6 +319,31 @@ fn with_drop_oldest_a_denied_source_loses_its_own_oldest_requests_only() {
 }
 
 #[test]
+fn a_full_queues_loss_has_the_time_of_the_dropped_requests_and_is_on_the_timeline() {
+    let storage = Tokens::default().storage();
+    let keys = ", max_size: 1MiB, on_full: drop_oldest";
+    let rig = Rig::with(&storage, Way::Queued, Folder::new(), keys, |cli| {
+        patient(cli);
+        cli.max_body = Some("128KiB".into());
+    });
+    let push_large = |at| {
+        let message = [scrape(&["work"], at), ballast(50_000)].concat();
+        assert_eq!(rig.proxy.connect().ask(&request("a", 1, "", &message)).status, 204);
+    };
+    let began = now_ms();
+    (0..15).for_each(push_large);
+    let filled = now_ms();
+    std::thread::sleep(Duration::from_millis(1_500));
+    (15..22).for_each(push_large);
+    until("the loss is listed", || rig.status()["losses"][0]["cause"] == "dropped");
+    let status = rig.status();
+    let [from, to] = ["from", "to"].map(|it| status["losses"][0][it].as_i64().unwrap_or_default());
+    assert!(began - 500 <= from && from <= to && to <= filled + 500, "{began} {filled} {status:#}");
+    let missing = status["groups"][0]["last_hour"]["missing"].as_str();
+    assert!(missing.is_some_and(|it| it.contains('x')), "{status:#}");
+}
+
+#[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_request_that_is_set_aside_outlives_the_rest_of_its_queue_and_stays_the_first() {
     let tokens = Tokens::default();

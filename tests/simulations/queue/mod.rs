@@ -18,7 +18,7 @@ use highlander::queue::format::{MARK_FILE_BYTES, Salt, Sequence, segment_name, s
 use highlander::queue::io::disk::{Disk, DiskFault};
 use highlander::queue::io::disk_queue::DiskQueue;
 use highlander::queue::io::inbox::{Append, AppendError, AppendOutcome};
-use highlander::queue::io::notice::QueueNotice;
+use highlander::queue::io::notice::{Arrivals, QueueNotice};
 use highlander::queue::io::reader::{QueuedRequest, ReadResult};
 use highlander::queue::io::spare_files::SpareFiles;
 use highlander::queue::segment_list::SegmentInfo;
@@ -335,8 +335,8 @@ fn store_and_send_ahead(store: &mut DiskQueue<disk::SimDisk>, count: u64) {
 /// The number of records dropped since the last call.
 fn dropped(store: &mut DiskQueue<disk::SimDisk>) -> u64 {
     let dropped = |notice| match notice {
-        QueueNotice::Dropped(0) => panic!("there is nothing to tell of"),
-        QueueNotice::Dropped(records) => records,
+        QueueNotice::Dropped(0, _) => panic!("there is nothing to tell of"),
+        QueueNotice::Dropped(records, _) => records,
         _ => 0,
     };
     store.take_notices().into_iter().map(dropped).sum()
@@ -465,7 +465,7 @@ fn a_disk_that_is_away_for_a_while_costs_nothing() {
         }
         assert_eq!(sent, 850, "{away_s} s");
         let notices = store.take_notices();
-        assert!(!notices.iter().any(|it| matches!(it, QueueNotice::Damaged(_))), "{notices:?}");
+        assert!(!notices.iter().any(|it| matches!(it, QueueNotice::Damaged(..))), "{notices:?}");
     }
 }
 
@@ -473,7 +473,9 @@ fn a_disk_that_is_away_for_a_while_costs_nothing() {
 fn an_unreadable_place_on_a_working_disk_is_skipped_and_reported() {
     let disk = disk::SimDisk::new(1, Mutation::None);
     let mut store = open(&disk);
-    (0..100).for_each(|_| store_one(&mut store, Millis(1000)));
+    for time in (0..100).map(UnixMillis) {
+        store.append(&[Append { time, ..request(None) }], Millis(1000));
+    }
     store.close(Millis(1000));
     let mut store = open(&disk);
     let name = disk.0.borrow().oldest_segment().expect("one was begun");
@@ -487,7 +489,9 @@ fn an_unreadable_place_on_a_working_disk_is_skipped_and_reported() {
     // A sector is skipped at once, with the records that begin there.
     assert!((90..100).contains(&sent), "{sent}");
     let notices = store.take_notices();
-    assert!(notices.iter().any(|it| matches!(it, QueueNotice::Damaged(_))), "{notices:?}");
+    // The 48th record has that byte. The skip is reported before a later record is read.
+    let arrivals = Arrivals { from: Some(UnixMillis(47)), to: None };
+    assert!(notices.contains(&QueueNotice::Damaged(1, arrivals)), "{notices:?}");
 }
 
 /// The open segment takes room though all of it was sent. If it stayed, a request nearly as large

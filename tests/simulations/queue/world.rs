@@ -220,9 +220,9 @@ impl World {
         let (mut damaged, mut cut) = (0, 0);
         for notice in self.store.iter_mut().flat_map(DiskQueue::take_notices) {
             match notice {
-                QueueNotice::Damaged(places) => damaged += places,
+                QueueNotice::Damaged(places, _) => damaged += places,
                 QueueNotice::TailCut(_) => cut += 1,
-                QueueNotice::Dropped(records) => self.seen.dropped += records,
+                QueueNotice::Dropped(records, _) => self.seen.dropped += records,
                 QueueNotice::DiskFault(..) | QueueNotice::DiskRecovered | QueueNotice::MarkLost => {
                 }
             }

@@ -13,7 +13,7 @@ use crate::base::limits::QUEUE_DENIED_MAX;
 use crate::incidents::loss_list::{Loss, LossCause};
 use crate::queue::format::RecordMeta;
 use crate::queue::io::aside_files::AsideFiles;
-use crate::queue::io::notice::QueueNotice;
+use crate::queue::io::notice::{Arrivals, QueueNotice};
 use crate::queue::io::sender::{FailedRecord, QueueSenderState};
 use crate::queue::set_aside::{AsideRecord, RecordAction};
 use crate::queue::settings::OnFull;
@@ -85,7 +85,8 @@ impl QueueSenderState {
         let tried = match self.run_on_aside_thread(move |files| files.load(record)).await {
             Ok(Some(request)) => self.try_once(meta, &request, WaitingPlace::SetAside).await,
             Ok(None) => {
-                self.on_notice(&QueueNotice::Damaged(1));
+                let arrivals = Arrivals { from: Some(meta.time), to: Some(meta.time) };
+                self.on_notice(&QueueNotice::Damaged(1, arrivals));
                 Ok(())
             }
             Err(error) => {
@@ -250,19 +251,25 @@ impl QueueSenderState {
     }
 
     /// Logs a notice. Dropped or damaged records are also counted, and added to the loss list,
-    /// without their groups and times, which are unknown.
+    /// without their groups, which are unknown.
     pub(super) fn on_notice(&self, notice: &QueueNotice) {
         let lost = match *notice {
-            QueueNotice::Dropped(records) => Some((Counter::QueueDropped, records, QUEUE_FULL)),
-            QueueNotice::Damaged(places) => Some((Counter::QueueDamaged, places, QUEUE_DAMAGED)),
+            QueueNotice::Dropped(records, at) => {
+                Some((Counter::QueueDropped, records, at, QUEUE_FULL))
+            }
+            QueueNotice::Damaged(places, at) => {
+                Some((Counter::QueueDamaged, places, at, QUEUE_DAMAGED))
+            }
             QueueNotice::DiskFault(..)
             | QueueNotice::DiskRecovered
             | QueueNotice::TailCut(_)
             | QueueNotice::MarkLost => None,
         };
-        if let Some((counter, requests, message)) = lost {
+        if let Some((counter, requests, Arrivals { from, to }, message)) = lost {
             self.setup.counters.add(counter, requests);
-            self.setup.losses.add(Loss { requests, ..self.loss(message) });
+            let loss = Loss { requests, ..self.loss(message) };
+            let to = to.unwrap_or(loss.to);
+            self.setup.losses.add(loss.between(from.unwrap_or(to).min(to).0, to.0));
         }
         self.logger.borrow().on_notice(notice);
     }
