@@ -22,7 +22,10 @@ pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
         let mut own = Vec::new();
         // A former leader's lists last until its next tick.
         if seat.is_confirmed && seat.is_led() {
-            own.extend(replicas_down(seat, *time));
+            let is_gone = |it: &Finding| {
+                it.since.is_some_and(|since| is_retired(&seat.name, since, snapshot))
+            };
+            own.extend(replicas_down(seat, *time).into_iter().filter(|it| !is_gone(it)));
             // While other seats go on, a shard is judged by its targets.
             if !seat.sources.iter().any(|it| may_be_shard(it, seat)) || seat.is_silent_with_group {
                 own.extend(nothing_promoted(seat, snapshot));
@@ -71,6 +74,11 @@ fn may_be_of_rulers(seat: &Seat) -> bool {
         && heard.all(|it| !it.has_sent_up)
 }
 
+/// Returns whether an operator has retired a group or shard that has been silent since then.
+fn is_retired(seat: &GroupName, since: UnixMillis, snapshot: &Snapshot) -> bool {
+    snapshot.retirements.iter().any(|(name, at)| name == seat && *at >= since)
+}
+
 /// A source that is still expected back may have been a shard, too.
 fn may_be_shard(source: &Source, seat: &Seat) -> bool {
     let is_expected = source.is_live && source.certainty.is_none();
@@ -80,7 +88,7 @@ fn may_be_shard(source: &Source, seat: &Seat) -> bool {
 }
 
 /// Reports that none of the group's sources pushes any more. Only the leader sees all of them.
-fn nothing_promoted(seat: &Seat, Snapshot { retirements, time, .. }: &Snapshot) -> Option<Finding> {
+fn nothing_promoted(seat: &Seat, snapshot @ Snapshot { time, .. }: &Snapshot) -> Option<Finding> {
     let is_awaited = |it: &Source| it.is_only_expected && seat.silence_began.is_some();
     (seat.promoted.is_none() || seat.promoted_source().is_some_and(is_awaited)).then_some(())?;
     let heard = seat.sources.iter().filter(|it| !is_awaited(it)).map(|it| it.last_heard).max();
@@ -89,7 +97,7 @@ fn nothing_promoted(seat: &Seat, Snapshot { retirements, time, .. }: &Snapshot) 
     let of_leaders = seat.silence_began.filter(|_| heard <= seat.followed_at);
     let since = of_leaders.or_else(|| Some(time.unix_at(heard.or(seat.silent_since)?)))?;
     let group = seat.parent.as_ref().unwrap_or(&seat.name);
-    retirements.iter().all(|(name, at)| name != group || *at < since).then_some(())?;
+    (!is_retired(group, since, snapshot)).then_some(())?;
     let is_first_shard =
         seat.has_other_seats && seat.parent.is_none() && !seat.is_silent_with_group;
     let lacking = format!("anything since {}", time.local(since));

@@ -331,6 +331,7 @@ const SITUATIONS: &[Situation] = &[
     ("a group is retired, and a balancer keeps its connections", |it| it.fall_silent_with_retirement(NOW - 5), WELL, &["!incident"]),
     ("a retired group has returned, and is silent again", |it| it.fall_silent_with_retirement(400),
         "all replicas in group 'g' are silent", &["since 490"]),
+    ("a shard is retired, and its replicas with it", |it| { it.lose_standby(490); it.fall_silent_with_retirement(NOW - 5) }, WELL, &["!incident"]),
     ("the first shard is silent", |it| {
         let shard = SilentSeat { seat: "g".into(), since: UnixMillis(490_000), example: None };
         it.ledger().silent_seats.push(shard);
