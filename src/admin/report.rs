@@ -28,7 +28,9 @@ pub struct Report {
     pub waiting: bool,
     pub silent: bool,
     pub trial: bool,
-    /// An endpoint's rules have dropped samples, which count as `stored`.
+    /// An endpoint has a queue, whose samples count as `stored`.
+    pub queues: bool,
+    /// An endpoint's rules have dropped samples, which count as `stored` too.
     pub drops: bool,
     pub ending: bool,
     pub replicas: Vec<Component>,

@@ -133,8 +133,13 @@ impl Summary<'_> {
             [self.sum(|it| it.received), self.sum(|it| it.stored), self.sum(|it| it.covered)];
         let saved = covered as f64 / received.max(1) as f64;
         let verb = if self.is_trial() { "would be stored" } else { "stored" };
-        let drops = self.reports().any(|it| it.drops);
-        let rules = if drops { " or dropped by write_relabel_configs" } else { "" };
+        let otherwise =
+            match (self.reports().any(|it| it.queues), self.reports().any(|it| it.drops)) {
+                (false, false) => "",
+                (true, false) => " or queued",
+                (false, true) => " or dropped by write_relabel_configs",
+                (true, true) => ", queued or dropped by write_relabel_configs",
+            };
         let text = match received {
             0 => "No samples are counted yet. Only groups with two or more replicas count."
                 .to_owned(),
@@ -150,7 +155,7 @@ impl Summary<'_> {
                     _ => format!(": {:.0}% were duplicates", saved * 100.0),
                 };
                 format!(
-                    "{} received, {} {verb}{rules}{end}.",
+                    "{} received, {} {verb}{otherwise}{end}.",
                     counted(received, "sample"),
                     grouped(stored)
                 )

@@ -136,7 +136,7 @@ fn groups(all: &[Group], now: i64, shows_all: bool, out: &mut String) {
     }
     groups.iter().for_each(|it| group(it, now, out));
     if groups.iter().flat_map(|it| &it.last_hour).any(|it| !it.sources.is_empty()) {
-        out.push_str("\nlast hour: = stored, + filled in, . sent but not stored, x missing, ? nobody pushed\n");
+        out.push_str("\nlast hour: = stored or queued, + filled in, . sent but not stored then, x missing, ? nobody pushed\n");
     }
     if groups.len() < all.len() {
         let (count, well) = (counted(all.len() as u64, "group"), all.len() - unwell);
@@ -449,7 +449,7 @@ group 'g': led here, steady, pinned, 'b' is to be promoted and pinned
   b          | .+=|
   missing    |  x |
 
-last hour: = stored, + filled in, . sent but not stored, x missing, ? nobody pushed
+last hour: = stored or queued, + filled in, . sent but not stored then, x missing, ? nobody pushed
 
 other nodes: none
 

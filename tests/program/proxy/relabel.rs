@@ -52,7 +52,7 @@ fn each_endpoint_gets_its_own_part_of_forwarded_and_filled_scrapes() {
     );
     until("each up is counted", || dropped(&rig.proxy) == Some(10.0));
     until("the count does not call them stored", || {
-        rig.status().to_string().contains("20 stored or dropped by write_relabel_configs")
+        rig.status().to_string().contains("20 stored, queued or dropped by write_relabel_configs")
     });
     assert_eq!(losses(&rig), [""; 0]);
 }
