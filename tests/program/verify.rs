@@ -382,8 +382,9 @@ fn a_query_is_repeated_after_429_and_5xx_and_not_after_a_denial() {
 #[test]
 fn queries_get_the_endpoints_tenant_and_two_tenants_are_refused() {
     let (storage, replica) = (server(0), server(0));
-    let config =
-        "remote_write: [{url: 'http://storage/w', headers: {THANOS-TENANT: a, Api-Key: k}}]";
+    // A node takes so small a queue only with the flag --max-body.
+    let config = "remote_write: [{url: 'http://storage/w', headers: {THANOS-TENANT: a, Api-Key: k}, \
+                  delivery: queued, queue: {dir: /nonexistent/queue, max_size: 1MiB}}]";
     let file = temp_file(config);
     let flags = ["--config", &file.to_string_lossy(), "--header", "thanos-tenant: b"];
     assert_eq!(verify(&storage, &replica, &flags[..2]).0, Some(0));

@@ -239,9 +239,10 @@ fn config_of(flags: &Verify, repair: Option<&Repair>) -> Result<Option<Config>, 
     }
     let remote_ca_file =
         flags.ca_file.clone().filter(|_| remote.as_ref().is_some_and(|it| it.starts_with("https")));
-    // Nothing listens, so the storage may have any port.
-    let cli =
-        Cli { config, remote, remote_ca_file, listen: vec!["0.0.0.0:0".into()], ..Cli::default() };
+    // Nothing listens, so the storage may have any port, and a queue any size. The node's flags,
+    // which may have made the file valid, are not known here.
+    let (listen, max_body) = (vec!["0.0.0.0:0".into()], Some("1KiB".into()));
+    let cli = Cli { config, remote, remote_ca_file, listen, max_body, ..Cli::default() };
     let mut config = Config::from_cli(&cli).map_err(|faults| faults.join("; "))?;
     let names = Vec::from_iter(config.endpoints.iter().map(|it| it.name.clone())).join(", ");
     config.endpoints.retain(|it| flags.endpoint.as_ref().is_none_or(|name| it.name == *name));
