@@ -107,11 +107,8 @@ pub fn on_held<'c>(
 /// Otherwise one that is always behind could die with this node, and nobody would miss it.
 pub fn on_covered(core: &Rc<Core>, seat: &GroupState, source: &SourceState, path: Path) {
     if is_only_here(core, path) {
-        copy(
-            core,
-            seat,
-            &build_record(seat, source, RecordContent::covered(), core.clock.unix_now()),
-        );
+        let record = build_record(seat, source, RecordContent::covered(), core.clock.unix_now());
+        copy(core, seat, &record);
     }
 }
 
