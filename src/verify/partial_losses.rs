@@ -18,12 +18,12 @@ const INTERVALS_APART_MAX: i64 = 3;
 
 #[derive(Default)]
 pub struct PartialLosses<'l> {
-    /// Each span lies between stored samples. They are sorted, and don't overlap.
+    /// Each span ends at the rounds beside the lost ones. They are sorted, and don't overlap.
     by_metric: BTreeMap<&'l str, Vec<Range<i64>>>,
     by_target: BTreeMap<usize, Vec<Range<i64>>>,
 }
 
-/// A series' hole between two stored samples.
+/// Rounds in a row that a series has lost between two stored samples.
 #[derive(Clone)]
 struct Loss {
     span: Range<i64>,
@@ -41,7 +41,7 @@ impl<'l> PartialLosses<'l> {
             let is_gap = |it: &&[Sample]| series.interval().is_gap(it[0].time, it[1].time);
             let mut gaps = series.stored.windows(2).filter(is_gap).peekable();
             let Some(at) = gaps.peek().and_then(|_| scrapes.target_of(series)) else { continue };
-            for loss in gaps.filter_map(|it| Loss::of(series, &scrapes.targets[at], it)) {
+            for loss in gaps.flat_map(|it| Loss::all(series, &scrapes.targets[at], it)) {
                 if series.origins[0].labels.metric() == UP {
                     of_up.entry(name.metric()).or_default().push(loss.clone());
                 } else if loss.is_partial {
@@ -57,7 +57,7 @@ impl<'l> PartialLosses<'l> {
         }
     }
 
-    /// Returns the stored samples around the losses of a metric and of a target at a time.
+    /// Returns the rounds around the losses of a metric and of a target at a time.
     pub fn around(&self, metric: &str, target: Option<usize>, time: i64) -> Option<Range<i64>> {
         let at_time = |all: &Vec<Range<i64>>| {
             all.get(all.partition_point(|it| it.end <= time)).filter(|it| it.start < time).cloned()
@@ -68,15 +68,26 @@ impl<'l> PartialLosses<'l> {
 }
 
 impl Loss {
-    /// Returns `None` unless the replica that is stored on both sides of a gap has a sample in it.
-    fn of(series: &Paired, target: &Target, gap: &[Sample]) -> Option<Loss> {
-        let owner = series.owner(&gap[0]).filter(|it| series.owner(&gap[1]) == Some(*it))?;
-        let lost = within(&series.own[owner], &(gap[0].time + 1..gap[1].time));
-        (!lost.is_empty()).then(|| Loss {
-            span: gap[0].time..gap[1].time,
-            interval: series.interval().0,
-            is_partial: lost.iter().any(|it| sample_at(&target.up.stored, it.time).is_some()),
-        })
+    /// Returns the samples in a gap of the replica that is stored on both sides of it. A series that
+    /// comes and goes has lost nothing in the rounds in which it did not exist.
+    fn all(series: &Paired, target: &Target, gap: &[Sample]) -> Vec<Loss> {
+        let owner = series.owner(&gap[0]).filter(|it| series.owner(&gap[1]) == Some(*it));
+        let (span, interval) = (gap[0].time..gap[1].time, series.interval());
+        let lost = owner.map_or(&[][..], |it| within(&series.own[it], &(span.start + 1..span.end)));
+        let edge = |stored: i64, last: i64, beside: i64| {
+            if interval.is_gap(stored.min(last), stored.max(last)) { beside } else { stored }
+        };
+        let runs = lost.chunk_by(|one, next| !interval.is_gap(one.time, next.time));
+        let loss = |run: &[Sample]| {
+            let (first, last) = (run[0].time, run[run.len() - 1].time);
+            Loss {
+                span: edge(span.start, first, first - interval.0)
+                    ..edge(span.end, last, last + interval.0),
+                interval: interval.0,
+                is_partial: run.iter().any(|it| sample_at(&target.up.stored, it.time).is_some()),
+            }
+        };
+        runs.map(loss).collect()
     }
 }
 

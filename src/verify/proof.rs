@@ -400,7 +400,7 @@ impl<'p> Prover<'p> {
         } else if evidence == Evidence::Agrees
             && !is_skipped
             && (is_scrape_missing || !hole.series.stored.is_empty())
-            && self.has_earlier_edge(hole, pick, edges.as_ref())
+            && self.has_witnesses(hole, pick, edges.as_ref())
         {
             None
         } else if !is_sender_stored {
@@ -447,15 +447,18 @@ impl<'p> Prover<'p> {
         is_dropped
     }
 
-    /// Returns whether a replica still has its scrapes from before a hole. Else its silence about a
-    /// series says nothing.
-    fn has_earlier_edge(&self, hole: &Hole<'_>, pick: &Pick, edges: Option<&Edges>) -> bool {
-        let mut peers =
+    /// Returns whether a replica has its scrapes on each side of a hole where the storage lacks the
+    /// series. Else nothing shows whether the series did not exist there, or was dropped.
+    fn has_witnesses(&self, hole: &Hole<'_>, pick: &Pick, edges: Option<&Edges>) -> bool {
+        let peers =
             (0..hole.series.own.len()).filter(|it| self.scrapes.are_peers(*it, pick.replica));
-        hole.around[0].is_some()
-            || edges.is_some_and(|edges| {
-                peers.any(|it| self.is_witness(it, self.target(hole), edges, Side::Before))
+        let has_witness = |side| {
+            edges.is_some_and(|edges| {
+                peers.clone().any(|it| self.is_witness(it, self.target(hole), edges, side))
             })
+        };
+        let mut sides = hole.around.iter().zip([Side::Before, Side::After]);
+        sides.all(|(stored, side)| stored.is_some() || has_witness(side))
     }
 
     /// Returns whether a replica would have a target's series in the second round beside a hole, if

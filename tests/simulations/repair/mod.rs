@@ -326,6 +326,11 @@ fn seeds_that_have_failed_hold() {
     // The external `cluster` has changed, and only targets with their own are stored as computed.
     let seeds = [237, 666, 738, 1698].map(|it| 179_908_049_500_000 + it);
     assert_pinned(&seeds, |it| repair_with_own_cluster_labels(*it));
+    // A series begins in a hole, and the only replica with the scrapes after it is down.
+    assert_pinned(&[179_948_333_500_394], |it| repair(*it));
+    assert_pinned(&[179_948_333_500_394], |it| repair_with_own_cluster_labels(*it));
+    // A rare series loses one sample, and a rule drops another series of its target meanwhile.
+    assert_pinned(&[179_948_333_500_296], |it| repair_with_intermittent_series(*it));
     // One window writes a series' samples, and the next leaves its last one out.
     assert_pinned(&[5303], |it| repair_with_intermittent_series(*it));
     // A target is scraped only once, so nothing shows its interval.
