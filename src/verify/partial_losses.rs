@@ -68,7 +68,7 @@ impl<'l> PartialLosses<'l> {
 }
 
 impl Loss {
-    /// Returns the samples in a gap of the replica that is stored on both sides of it. A series that
+    /// Returns the losses in a gap, if one replica is stored on both sides of it. A series that
     /// comes and goes has lost nothing in the rounds in which it did not exist.
     fn all(series: &Paired, target: &Target, gap: &[Sample]) -> Vec<Loss> {
         let owner = series.owner(&gap[0]).filter(|it| series.owner(&gap[1]) == Some(*it));
