@@ -74,7 +74,12 @@ impl Tracker {
                 Incident::new(finding.clone(), end_of_other_cause(&finding.key, earlier), at)
             });
             incident.on_found(finding, at, now);
+            let was_told = incident.told.is_some();
             news.extend(incident.news(now));
+            if !was_told && incident.told.is_some() && incident.times > 1 {
+                let (key, start) = (&incident.finding.key, incident.start);
+                self.ended.retain(|it| (&it.finding.key, it.start) != (key, start));
+            }
             self.open.insert(incident.finding.key.clone(), incident);
         }
         for (key, mut incident) in before.into_iter().filter(|it| it.1.told.is_some()) {
@@ -118,12 +123,12 @@ impl Tracker {
         self.open.retain(|_, it| !it.finding.led_group.as_ref().is_some_and(&is_given_up));
     }
 
-    fn reopen(&mut self, key: &Key, at: UnixMillis) -> Option<Incident> {
+    /// Continues a recent incident. That stays among the ended ones while its return is only suspected.
+    fn reopen(&self, key: &Key, at: UnixMillis) -> Option<Incident> {
         let mut recent =
             self.ended.iter().take_while(|it| between(it.last, at) <= PAUSE_MAX.times(3));
-        let place =
-            recent.position(|it| it.finding.key == *key && between(it.last, at) <= PAUSE_MAX)?;
-        let ended = self.ended.remove(place)?;
+        let ended =
+            recent.find(|it| it.finding.key == *key && between(it.last, at) <= PAUSE_MAX)?.clone();
         let pause = Some((between(ended.last, at), at));
         Some(Incident { end: None, times: ended.times + 1, told: None, pause, ..ended })
     }
@@ -323,6 +328,20 @@ mod tests {
         let is_down = |now| !(10..100).contains(&now);
         let log = play(0..140, |now| is_down(now).then(|| down().fault_after(Millis(30_000))));
         assert_eq!(log[3], "130 incident worsens: b is down (2 times in 2m10s). Start it.");
+    }
+
+    #[test]
+    fn an_incident_leaves_the_history_only_when_its_return_is_certain() {
+        let timing = Timing::Suspicion { after: Millis(30_000) };
+        for (until, times) in [(70, 1), (100, 2)] {
+            let mut tracker = Tracker::default();
+            for now in 0..200 {
+                let is_found = now < 40 || (60..until).contains(&now);
+                let found = is_found.then(|| Finding { timing, ..down() });
+                tracker.observe(Vec::from_iter(found), at(now));
+            }
+            assert_eq!(Vec::from_iter(tracker.ended().map(|it| it.times)), [times]);
+        }
     }
 
     #[test]
