@@ -457,6 +457,18 @@ fn an_outage_ends_with_its_last_failed_attempt_if_nobody_has_tried_for_long() {
 }
 
 #[test]
+fn a_full_queue_that_holds_about_a_minute_is_behind_once() {
+    let with_ages = |age: fn(u64) -> u64| {
+        spans(|it, passed| {
+            let oldest = Some(unix(NOW + passed - age(passed)));
+            it.queues.push(Queue { storage: "s".into(), oldest, ..Queue::default() });
+        })
+    };
+    assert_eq!(with_ages(|passed| if passed < 100 { 58 + passed % 9 } else { 0 }), [(0, Some(99))]);
+    assert_eq!(with_ages(|passed| 50 + passed % 9), []);
+}
+
+#[test]
 fn replicas_that_have_to_retry_are_not_said_to_have_different_targets() {
     let mut snapshot = healthy(NOW);
     let client = SourceName::Named((*b"balancer").into());

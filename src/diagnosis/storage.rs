@@ -13,7 +13,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::snapshot::{ListedLoss, Queue, Seat, Snapshot, Storage, Time, WaitingSender};
 use crate::diagnosis::words::describe_group;
 use crate::election::source::GroupName;
-use crate::incidents::finding::Finding;
+use crate::incidents::finding::{Finding, Timing};
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss::LossCause;
 use crate::incidents::tracker::QUIET;
@@ -27,6 +27,9 @@ const OUTAGE: &str = "outage";
 const STALLED_AFTER: Millis = Millis(60_000);
 /// An attempt that has timed out is known to have failed at most so much later.
 const REPORT_LAG_MAX: Millis = Millis(5_000);
+/// A queue that is behind has caught up below this age. A full one drops whole segments, so that the
+/// age of its oldest request goes up and down.
+const QUEUE_CAUGHT_UP_BELOW: Millis = Millis(QUEUE_BEHIND_AFTER.0 / 2);
 /// A finding names so many of the senders that wait. The JSON of the endpoint has all.
 const WAITING_NAMED_MAX: usize = 2;
 
@@ -376,8 +379,11 @@ fn removed_queue(Queue { storage, is_dir_removed, .. }: &Queue) -> Option<Findin
 }
 
 fn queue_behind(Queue { storage, oldest, .. }: &Queue, now: UnixMillis) -> Option<Finding> {
-    let oldest = oldest.filter(|it| now >= it.after(QUEUE_BEHIND_AFTER))?;
-    let minutes = now.0.saturating_sub(oldest.0) / 60_000;
-    let text = format!("the disk queue for storage '{storage}' is {minutes}m behind");
-    Some(Kind::QueueBehind.found(text).of("the queue for storage", storage))
+    let oldest = oldest.filter(|it| now >= it.after(QUEUE_CAUGHT_UP_BELOW))?;
+    let seconds = now.0.saturating_sub(oldest.0) / 1000;
+    let age = if seconds < 60 { format!("{seconds}s") } else { format!("{}m", seconds / 60) };
+    let text = format!("the disk queue for storage '{storage}' is {age} behind");
+    let found = Kind::QueueBehind.found(text).of("the queue for storage", storage);
+    let is_behind = now >= oldest.after(QUEUE_BEHIND_AFTER);
+    Some(Finding { timing: if is_behind { found.timing } else { Timing::ONLY_IF_OPEN }, ..found })
 }
