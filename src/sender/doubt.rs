@@ -47,8 +47,10 @@ impl Doubt {
                 shown(&value.name())
             ),
             Doubt::SharedAddress { client, values: [one, other] } => format!(
-                "'{}' and '{}' have different targets and the same address {}, and count as two senders. If one of \
-                 them is a label of some targets only, it is being removed: give each replica a highlander_source",
+                "the replica labels '{}' and '{}' come from the same address {}, with different targets. If those \
+                 are two servers, such as two shards on one host, all is well. If it is one server, and some of its \
+                 targets have such a label of their own, these targets lose that label: then add a highlander_source \
+                 to each replica's URL",
                 shown(&one.name()),
                 shown(&other.name()),
                 address(client)

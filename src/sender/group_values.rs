@@ -179,7 +179,8 @@ impl GroupValues {
             Some(match (&own[..], foreign.iter().min()) {
                 ([one, other, ..], _) => format!(
                     "the address {address} sends the groups '{}' and '{}'. If that is a load balancer, list it in \
-                     --trusted-proxies. If it is a relay, or one value is a label of some targets only, set highlander_group",
+                     --trusted-proxies. If it is a relay, or one server whose targets have their own values in that label, \
+                     set highlander_group",
                     shown(one),
                     shown(other)
                 ),
