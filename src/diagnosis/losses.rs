@@ -19,7 +19,8 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
     let found = |text: String| {
         let mut found = Kind::SamplesLost.found(text).in_group(loss.group.clone());
         found.key.name = loss.endpoint.clone().unwrap_or_default();
-        let (severity, predicate) = match loss.is_in_hindsight() {
+        let (is_in_hindsight, cause) = (loss.is_in_hindsight(), loss.cause.name());
+        let (severity, predicate) = match is_in_hindsight {
             true => (Severity::Note, "are added to the list of losses"),
             false => (Severity::Missing, found.predicate),
         };
@@ -27,7 +28,9 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
             severity,
             predicate,
             problem: problem(loss),
-            ..found.aspect(loss.cause.name()).happened(noted)
+            is_in_hindsight,
+            // A skip and a full queue both drop samples, and are two incidents.
+            ..found.aspect(format!("{cause} {}", severity.name())).happened(noted)
         }
     };
     let answer = WriteAnswer::of_message(&loss.message);

@@ -19,7 +19,7 @@ use crate::election::seat_history::SeatFlapping;
 use crate::election::source::{Certainty, GroupName, SourceId, SourceName, TargetsFate};
 use crate::incidents::finding::Reach;
 use crate::incidents::kind::Kind;
-use crate::incidents::loss::{Loss, LossCause};
+use crate::incidents::loss::{Loss, LossCause, SKIPPED_MESSAGE};
 use crate::incidents::tracker::Tracker;
 use crate::incidents::verdict::{Open, Past, verdict};
 use crate::ledger::reports::silent_seats::SilentSeat;
@@ -280,7 +280,7 @@ const SITUATIONS: &[Situation] = &[
         it.lose_standby(NOW - 40);
         it.errors.push((Kind::LoginFailed, it.error("standby 'b' can't fill in")));
     }, "replica 'b' in group 'g' is using a wrong password", &["!is running", "!has sent nothing"]),
-    ("an operator skips samples", |it| it.lose(LossCause::Dropped, crate::incidents::loss::SKIPPED_MESSAGE), WELL, &["5 samples"]),
+    ("an operator skips samples", |it| it.lose(LossCause::Dropped, SKIPPED_MESSAGE), WELL, &["5 samples"]),
     ("a rejection", |it| {
         it.storages[0].last_rejection = Some(it.error("answers 400: too old"));
         it.lose(LossCause::Rejected, "answers 400: too old");
@@ -487,6 +487,27 @@ fn the_gap_of_a_first_shard_is_not_put_down_to_its_whole_group() {
         let text = losses::finding(&listed, healthy(NOW).time).expect("it is a loss").text;
         assert!(text.starts_with(&format!("no replica {whose} group 'g' sent data")), "{text}");
     }
+}
+
+#[test]
+fn a_loss_that_is_listed_in_hindsight_is_never_called_resolved() {
+    for (cause, message) in [(LossCause::Undelivered, ""), (LossCause::Dropped, SKIPPED_MESSAGE)] {
+        let (mut tracker, mut snapshot) = (Tracker::default(), healthy(NOW));
+        snapshot.lose(cause, message);
+        assert_eq!(tracker.observe(findings(&snapshot), unix(NOW)).len(), 1);
+        assert_eq!(tracker.observe(Vec::new(), unix(NOW + 15)), []);
+        assert_eq!((tracker.open().len(), tracker.ended().count()), (0, 0));
+    }
+}
+
+#[test]
+fn a_skip_does_not_take_over_the_incident_of_a_full_queue() {
+    let change = |it: &mut Snapshot, passed| match passed {
+        0..10 => it.lose(LossCause::Dropped, "has a full queue"),
+        10 => it.lose(LossCause::Dropped, SKIPPED_MESSAGE),
+        _ => {}
+    };
+    assert_eq!(spans(change), [(0, Some(9))]);
 }
 
 #[test]

@@ -91,6 +91,8 @@ pub struct Finding {
     pub may_follow_from_outage: bool,
     /// It keeps none of the promoted source's data from the storage.
     pub is_of_standbys: bool,
+    /// It announces a loss whose cause is over. Nothing is resolved when that is no longer news.
+    pub is_in_hindsight: bool,
 }
 
 /// Replaces the verb of a finding that is [unconfirmed](Finding::unconfirmed_since).
@@ -139,6 +141,7 @@ impl Kind {
             problem: None,
             may_follow_from_outage: false,
             is_of_standbys: false,
+            is_in_hindsight: false,
         }
     }
 }

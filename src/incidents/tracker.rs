@@ -89,6 +89,9 @@ impl Tracker {
                 self.open.insert(key, Incident { is_pausing: true, ..incident });
                 continue;
             }
+            if incident.finding.is_in_hindsight {
+                continue;
+            }
             let confirmed = incident.finding.unconfirmed_since.take();
             incident.last = confirmed.map_or(incident.last, |it| it.max(incident.start));
             incident.end = Some(incident.last);
