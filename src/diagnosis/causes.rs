@@ -6,7 +6,7 @@
 use crate::base::time::Millis;
 use crate::diagnosis::cluster::CLUSTER;
 use crate::diagnosis::snapshot::Snapshot;
-use crate::diagnosis::storage::{STORAGE, is_outage};
+use crate::diagnosis::storage::{STORAGE, is_outage, queue_problem};
 use crate::incidents::finding::{Finding, Timing};
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::tracker::QUIET;
@@ -30,7 +30,7 @@ pub fn link(all: &mut [Finding], snapshot: &Snapshot) {
     let (storage, node) =
         (problem_of(&is_storage), problem_of(&|it| it.key.kind == Kind::NodeGone));
     let of_queues = Vec::from_iter(all.iter().map(|queue| {
-        (queue.key.kind == Kind::QueueBehind).then_some(())?;
+        queue.problem.as_ref().filter(|it| **it == queue_problem(&queue.key.name))?;
         problem_of(&|it| is_storage(it) && it.key.name == queue.key.name)
     }));
     let refused_logins =

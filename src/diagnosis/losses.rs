@@ -6,7 +6,7 @@ use crate::diagnosis::storage;
 use crate::diagnosis::words::OF_FIRST_SHARD;
 use crate::incidents::finding::{Finding, describe_group};
 use crate::incidents::kind::{Kind, Severity};
-use crate::incidents::loss::{Loss, LossCause};
+use crate::incidents::loss::{Loss, LossCause, QUEUE_FULL_MESSAGE};
 use crate::wire::http::meaning::{Meaning, WriteAnswer};
 
 /// Reports a loss that has grown. A silence is reported by its group.
@@ -67,6 +67,9 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
         LossCause::Refused => {
             ("given up", "Drop these series at the standby, or let the storage accept them.")
         }
+        LossCause::Dropped if loss.message == QUEUE_FULL_MESSAGE => {
+            ("dropped", "Get the storage to take data again, or raise the queue's max_size.")
+        }
         LossCause::Dropped => {
             ("dropped", "Unless an operator dropped them on purpose, fix what this message names.")
         }
@@ -101,6 +104,9 @@ pub fn is_repairable(ListedLoss { loss, is_of_agents, .. }: &ListedLoss) -> bool
 /// Returns the problem behind a loss, if that has a finding of its own.
 fn problem(loss: &Loss) -> Option<String> {
     use LossCause::{Denied, Refused, Rejected, Throttled};
+    if loss.message == QUEUE_FULL_MESSAGE {
+        return loss.endpoint.as_deref().map(storage::queue_problem);
+    }
     matches!(loss.cause, Rejected | Denied | Throttled | Refused).then(|| match &loss.endpoint {
         Some(name) => storage::problem(name, &loss.message),
         None => storage::STORAGE.into(),

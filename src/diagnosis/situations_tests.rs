@@ -19,7 +19,7 @@ use crate::election::seat_history::SeatFlapping;
 use crate::election::source::{Certainty, GroupName, SourceId, SourceName, TargetsFate};
 use crate::incidents::finding::Reach;
 use crate::incidents::kind::Kind;
-use crate::incidents::loss::{Loss, LossCause, SKIPPED_MESSAGE};
+use crate::incidents::loss::{Loss, LossCause, QUEUE_FULL_MESSAGE, SKIPPED_MESSAGE};
 use crate::incidents::tracker::Tracker;
 use crate::incidents::verdict::{Open, Past, verdict};
 use crate::ledger::reports::silent_seats::SilentSeat;
@@ -291,8 +291,13 @@ const SITUATIONS: &[Situation] = &[
         it.queues.push(Queue { storage: "s".into(), oldest, ..Queue::default() });
         it.refuse(0, Refusal::QueueFull);
     }, "storage 's' is failing", &["70m behind", "ctl skip --endpoint s --admin 10.0.0.1:1"]),
+    ("a queue that overflows", |it| {
+        it.wait(WaitingPlace::Queue, 0, "answers 503: down");
+        it.queues.push(Queue { storage: "s".into(), oldest: Some(unix(0)), ..Queue::default() });
+        it.lose(LossCause::Dropped, QUEUE_FULL_MESSAGE);
+    }, "samples are being lost", &["raise the queue's max_size", "!on purpose", "!meanwhile", "!Nothing is lost"]),
     ("a command without an admin listener", |it| { it.wait(WaitingPlace::Queue, 0, "answers 500: no"); it.reach = None },
-        "storage 's' is failing", &["keeps the data meanwhile.", "!drop it with", "!ctl"]),
+        "storage 's' is failing", &["keeps the data until it is full.", "!drop it with", "!ctl"]),
 
     ("a failover that is not slow yet", |it| it.fail_over("b", 14), WELL, &[]),
     ("a slow failover", |it| it.fail_over("b", 29), SLOW, &["from 'b' to 'a'", "is accepting them"]),
@@ -503,7 +508,7 @@ fn a_loss_that_is_listed_in_hindsight_is_never_called_resolved() {
 #[test]
 fn a_skip_does_not_take_over_the_incident_of_a_full_queue() {
     let change = |it: &mut Snapshot, passed| match passed {
-        0..10 => it.lose(LossCause::Dropped, "has a full queue"),
+        0..10 => it.lose(LossCause::Dropped, QUEUE_FULL_MESSAGE),
         10 => it.lose(LossCause::Dropped, SKIPPED_MESSAGE),
         _ => {}
     };

@@ -120,6 +120,11 @@ pub(super) fn problem(storage: &str, message: &str) -> String {
     format!("{STORAGE} {storage}: {}", Cause::of(message).name())
 }
 
+/// Names the problem of a queue that fills up, until `causes.rs` finds one of its storage.
+pub(super) fn queue_problem(storage: &str) -> String {
+    format!("queue for '{storage}'")
+}
+
 impl Storage {
     /// Returns whether requests wait because it is down, and it has answered none since.
     pub(super) fn is_down(&self) -> bool {
@@ -233,7 +238,7 @@ fn outage(
         found.severity = Severity::Missing;
     }
     found.remedy += match oldest.place {
-        WaitingPlace::Queue => " The disk queue keeps the data meanwhile.",
+        WaitingPlace::Queue => " The disk queue keeps the data until it is full.",
         // Prometheus drops a request after any 4xx.
         _ if matches!(status_code(&oldest.message), Some(400..500)) => "",
         _ => " Prometheus keeps unsent data for about 2 h, and catches up afterwards.",
@@ -384,6 +389,7 @@ fn queue_behind(Queue { storage, oldest, .. }: &Queue, now: UnixMillis) -> Optio
     let age = if seconds < 60 { format!("{seconds}s") } else { format!("{}m", seconds / 60) };
     let text = format!("the disk queue for storage '{storage}' is {age} behind");
     let found = Kind::QueueBehind.found(text).of("the queue for storage", storage);
+    let found = found.part_of(queue_problem(storage));
     let is_behind = now >= oldest.after(QUEUE_BEHIND_AFTER);
     Some(Finding { timing: if is_behind { found.timing } else { Timing::ONLY_IF_OPEN }, ..found })
 }

@@ -81,7 +81,7 @@ kinds! {
     NothingPromoted: "nothing_promoted", "all replicas" "are silent",
         "Check that the Prometheus servers are up and can reach Highlander.";
     QueueBehind: "queue_behind", "a disk queue" "is behind",
-        "Check whether the storage is down or too slow. Nothing is lost until the queue is full.";
+        "Check whether the storage is down or too slow. Once the queue is full, it refuses or drops requests.";
     HoldDir: "hold_dir", "the hold directory" "is failing",
         "Check the disk of --hold-dir, or raise --hold-dir-size. Until then a restart can lose \
          buffered samples.";

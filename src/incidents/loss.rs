@@ -26,6 +26,9 @@ pub(super) const WITHDRAWN_MESSAGE: &str =
 pub const SKIPPED_MESSAGE: &str =
     "the storage did not accept these buffered samples, and an operator skipped them";
 
+/// The message of the requests that a full queue has dropped. It follows the endpoint's name.
+pub const QUEUE_FULL_MESSAGE: &str = "has a full queue, which drops its oldest requests";
+
 /// Why samples did not reach the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LossCause {

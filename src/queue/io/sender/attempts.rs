@@ -10,6 +10,7 @@
 use std::io;
 
 use crate::base::limits::QUEUE_DENIED_MAX;
+use crate::incidents::loss::QUEUE_FULL_MESSAGE;
 use crate::incidents::loss_list::{Loss, LossCause};
 use crate::queue::format::RecordMeta;
 use crate::queue::io::aside_files::AsideFiles;
@@ -24,9 +25,6 @@ use crate::upstream::outcome::Outcome;
 use crate::upstream::redelivery::{FailedAttempt, Losses, Redelivery, UndeliverableReason};
 use crate::wire::remote_write::write_request::WriteRequest;
 
-/// Reason in the list of losses for requests dropped from a full queue; follows the endpoint's
-/// name.
-const QUEUE_FULL: &str = "has a full queue, which drops its oldest requests";
 /// Reason in the list of losses for corrupt records; follows the endpoint's name.
 const QUEUE_DAMAGED: &str = "has a queue with damaged places";
 
@@ -246,7 +244,9 @@ impl QueueSenderState {
             self.publish_aside();
             self.logger.borrow_mut().on_dropped_aside(self.now());
             self.setup.counters.add(Counter::QueueDropped, 1);
-            self.setup.losses.add(Loss { requests: 1, ..self.loss_of(record.meta, QUEUE_FULL) });
+            self.setup
+                .losses
+                .add(Loss { requests: 1, ..self.loss_of(record.meta, QUEUE_FULL_MESSAGE) });
         }
     }
 
@@ -255,7 +255,7 @@ impl QueueSenderState {
     pub(super) fn on_notice(&self, notice: &QueueNotice) {
         let lost = match *notice {
             QueueNotice::Dropped(records, at) => {
-                Some((Counter::QueueDropped, records, at, QUEUE_FULL))
+                Some((Counter::QueueDropped, records, at, QUEUE_FULL_MESSAGE))
             }
             QueueNotice::Damaged(places, at) => {
                 Some((Counter::QueueDamaged, places, at, QUEUE_DAMAGED))
