@@ -128,7 +128,8 @@ pub fn storages(
     let reports = || [own].into_iter().chain(others.iter().map(|it| &it.1));
     let one = |ReportedStorage { name, .. }: &ReportedStorage| {
         if let Some(incident) = open.iter().find(|it| is_fault_of(name, it)) {
-            let word = incident.label.rsplit_once("' is ").map_or("failing", |it| it.1);
+            let verb = if incident.paused { "' was " } else { "' is " };
+            let word = incident.label.rsplit_once(verb).map_or("failing", |it| it.1);
             let is_unconfirmed = incident.label.contains(&format!("' {UNCONFIRMED} "));
             return Component::unwell(if is_unconfirmed { "unknown" } else { word }, incident);
         }
@@ -199,6 +200,17 @@ mod tests {
         assert_eq!(row(Some((true, Some(500)))), ("up".into(), Some(500), String::new()));
         assert_eq!(row(Some((true, None))), ("up".into(), Some(100), String::new()));
         assert_eq!(row(None), ("up".into(), Some(100), String::new()), "an earlier release leads");
+    }
+
+    #[test]
+    fn a_storage_whose_fault_is_pausing_is_not_called_failing() {
+        let storage = ReportedStorage { name: "s".into(), is_tried: true, recovered: None };
+        let own = Report { storages: vec![storage], ..Report::default() };
+        let (kind, label) =
+            (Kind::Endpoint.name().into(), "storage 's' was down again and again".into());
+        let open =
+            [Incident { kind, label, name: "s".into(), paused: true, ..Incident::default() }];
+        assert_eq!(storages(&own, &[], &open)[0].state, "down again and again");
     }
 
     #[test]

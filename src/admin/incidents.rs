@@ -133,7 +133,7 @@ fn json(incident: &Incident, now: UnixMillis) -> document::Incident {
     };
     let (title, label) = match end {
         Some(_) => (finding.past_title(), finding.label()),
-        None if paused && !is_event => {
+        None if paused => {
             let (subject, past) = (&finding.subject, finding.past_predicate());
             let often = |it: String| it + " again and again";
             (often(finding.past_title()), often(format!("{subject} {past}")))
@@ -249,6 +249,17 @@ mod tests {
             (true, Some(300_000), "replica 'b' is down".to_owned()),
         ];
         assert_eq!(said, expected);
+    }
+
+    #[test]
+    fn a_loss_that_recurs_is_in_the_past_tense_between_its_times() {
+        let (mut tracker, mut titles) = (Tracker::default(), Vec::new());
+        for second in 0..100 {
+            let (now, last) = (UnixMillis(1000 * second), UnixMillis(60_000 * (second / 60)));
+            tracker.observe(vec![Kind::SamplesLost.found("dropped").happened(last)], now);
+            titles.extend([65, 90].contains(&second).then(|| json(&tracker.open()[0], now).title));
+        }
+        assert_eq!(titles, ["samples are being lost", "samples were being lost again and again"]);
     }
 
     #[test]

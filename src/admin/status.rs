@@ -33,7 +33,7 @@ pub fn document(state: &AdminState) -> String {
     let (open, ended) = (summary.incidents(overview.open), state.ended_incidents());
     let losses = Vec::from_iter(overview.losses.into_iter().filter(|it| !it.is_withdrawn()));
     let is_present = |loss: &Loss| losses::is_present(loss, &open, now);
-    let missing = summary.missing(&losses, is_present, now);
+    let missing = summary.missing(&losses, is_present, &open, now);
     let groups = groups_json(state, &open, &losses);
     let has_loss =
         matches!(Severity::named(&missing.severity), Some(Severity::Wrong | Severity::Missing));

@@ -75,6 +75,7 @@ impl Summary<'_> {
         &self,
         losses: &[Loss],
         is_present: impl Fn(&Loss) -> bool,
+        incidents: &[document::Incident],
         now: UnixMillis,
     ) -> document::Missing {
         let is_recent = |it: &&Loss| now < it.noted.unwrap_or(it.to).after(LOSS_SUMMARY_WINDOW);
@@ -87,10 +88,10 @@ impl Summary<'_> {
             Some(_) => {
                 let is_growing = lost.iter().any(|it| is_present(it));
                 let severity = if is_growing { Severity::Missing } else { Severity::Wrong };
-                let end = if is_growing {
-                    ", and more are being lost"
-                } else {
-                    " from the last 24 hours"
+                let end = match is_growing {
+                    true if are_losses_pausing(incidents) => ", and the loss keeps recurring",
+                    true => ", and more are being lost",
+                    false => " from the last 24 hours",
                 };
                 (
                     severity,
@@ -206,6 +207,13 @@ fn describe_loss_amount(lost: &[&Loss], samples: u64, requests: u64) -> String {
     format!("{}{} {verb}", if is_bound { "Up to " } else { "" }, parts.join(" and "))
 }
 
+/// Returns whether the faults of lost samples are only open because they may come back.
+fn are_losses_pausing(incidents: &[document::Incident]) -> bool {
+    let of_losses = incidents.iter().filter(|it| it.kind == Kind::SamplesLost.name());
+    let mut faults = of_losses.filter(|it| it.is_fault()).peekable();
+    faults.peek().is_some() && faults.all(|it| it.paused)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -241,7 +249,7 @@ mod tests {
         let line = |losses: &[Loss], other: Report| {
             let others = &[(([10, 0, 0, 1], 1).into(), other)];
             Summary { own: &Report::default(), others }
-                .missing(losses, |it| it.is_ongoing(now), now)
+                .missing(losses, |it| it.is_ongoing(now), &[], now)
                 .text
         };
         let cases = [
@@ -283,6 +291,14 @@ mod tests {
         ];
         for (losses, other, expected) in cases {
             assert_eq!(line(&losses, other), expected);
+        }
+        let (losses, summary) =
+            ([loss(LossCause::Late, 2, 0)], Summary { own: &Report::default(), others: &[] });
+        for (paused, end) in [(false, "more are being lost"), (true, "the loss keeps recurring")] {
+            let kind = Kind::SamplesLost.name().into();
+            let open = [document::Incident { kind, paused, ..Default::default() }];
+            let text = summary.missing(&losses, |_| true, &open, now).text;
+            assert!(text.ends_with(end), "{text}");
         }
     }
 }
