@@ -58,7 +58,9 @@ impl StandbyTracker {
             }
             return None;
         }
-        if now.since(self.last_seen) >= STANDBY_REMEMBERED {
+        // If all others have turned out to be no standbys, the one that is left has never had any.
+        let was_alone = self.names.len() == 1 && self.names == live;
+        if was_alone || now.since(self.last_seen) >= STANDBY_REMEMBERED {
             self.names.clear();
         }
         let names: Vec<String> = self.names.difference(&live).map(ToString::to_string).collect();
@@ -123,6 +125,7 @@ mod tests {
         assert_eq!(group.lost(&["a", "b"], 2, 1_000), None);
         group.0.forget(&["b".into()]);
         assert_eq!(group.lost(&["a"], 1, 2_000), None);
+        assert_eq!(group.lost(&["a2"], 1, 3_000), None, "the other one never had a standby");
     }
 
     #[test]
