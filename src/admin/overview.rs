@@ -13,6 +13,7 @@ use crate::incidents::loss_list::Loss;
 use crate::incidents::verdict::{Open, Past, verdict};
 use crate::ledger::reports::survey::FILLED_NAMED_MAX;
 use crate::ledger::state::counts::GroupCounts;
+use crate::runtime::metrics::Counter;
 
 pub struct Overview {
     /// This node's open incidents, the most severe first.
@@ -64,6 +65,7 @@ impl Overview {
             received: counts.received,
             stored: counts.stored,
             covered: counts.covered,
+            unread: state.total(Counter::DeliveredDropped),
             filled_scrapes: filled.0,
             filled_targets: filled.1 as u64,
             targets: most_gap_filled_targets(targets),

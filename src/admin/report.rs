@@ -23,6 +23,8 @@ pub struct Report {
     pub received: u64,
     pub stored: u64,
     pub covered: u64,
+    /// The requests that were forwarded unread. Their samples are in none of the counts.
+    pub unread: u64,
     pub filled_scrapes: u64,
     pub filled_targets: u64,
     pub waiting: bool,

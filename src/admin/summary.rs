@@ -155,8 +155,15 @@ impl Summary<'_> {
                     _ if stored == 0 => String::new(),
                     _ => format!(": {:.0}% were duplicates", saved * 100.0),
                 };
+                let unread = match self.sum(|it| it.unread) {
+                    0 => String::new(),
+                    requests => format!(
+                        " That leaves out {} forwarded unread, as those of a sender without a second replica are.",
+                        counted(requests, "request")
+                    ),
+                };
                 format!(
-                    "{} received, {} {verb}{otherwise}{end}.",
+                    "{} received, {} {verb}{otherwise}{end}.{unread}",
                     counted(received, "sample"),
                     grouped(stored)
                 )
@@ -235,6 +242,9 @@ mod tests {
             Summary { own: &Report { received: 2, covered: 1, ..Report::default() }, others: &[] }
                 .samples();
         assert_eq!(samples.text, "2 samples received, 0 stored, up to 1 missed.");
+        let own = &Report { received: 4, stored: 4, unread: 7, ..Report::default() };
+        let text = Summary { own, others: &[] }.samples().text;
+        assert!(text.contains(". That leaves out 7 requests forwarded unread"), "{text}");
         let own = &Report { received: 4, covered: 4, ..Report::default() };
         assert_eq!(Summary { own, others: &[] }.samples().text, "4 samples received, 0 stored.");
     }

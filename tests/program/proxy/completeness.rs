@@ -238,6 +238,17 @@ fn a_series_of_a_source_that_is_forwarded_unread_is_found_too() {
 }
 
 #[test]
+fn the_count_of_samples_says_when_it_leaves_out_a_lone_sender() {
+    let endpoint = Endpoint::storage();
+    let proxy = with_admin_and(&endpoint, |cli| cli.hold_window = Some("3s".into()));
+    let mut a = proxy.connect();
+    await_status(&proxy, |it| {
+        assert_eq!(a.ask(&request("a", 1, "", &scrape(&["one"], now_ms()))).status, 204);
+        it["samples"]["text"].as_str().is_some_and(|it| it.contains("forwarded unread"))
+    });
+}
+
+#[test]
 fn the_page_of_a_node_leads_to_the_one_that_leads() {
     let (endpoint, ports) = (Endpoint::storage(), ports(2));
     let nodes = [0, 1].map(|place| with_admin_and(&endpoint, node(&ports, place)));
