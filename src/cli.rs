@@ -40,6 +40,11 @@ pub struct Cli {
     #[argh(option, arg_name = "file")]
     pub web_config: Option<String>,
 
+    /// path that is passed on although it administers the storage, or reads one at a loopback address;
+    /// may end in *; repeatable (default none)
+    #[argh(option, arg_name = "path")]
+    pub allow_paths: Vec<String>,
+
     /// address for metrics and health, never for data (default: none)
     #[argh(option, arg_name = "address")]
     pub admin: Option<String>,

@@ -84,6 +84,8 @@ pub struct Config {
     pub listen: Vec<SocketAddr>,
     /// File with the access rules of sources, see [`web`]; without one everybody may push.
     pub web: Option<PathBuf>,
+    /// Paths that the data port passes on whatever they do, `--allow-paths`.
+    pub allowed_paths: Vec<String>,
     pub admin: Option<Admin>,
     /// The storages to send to; at least one.
     pub endpoints: Vec<EndpointSetting>,
@@ -188,6 +190,7 @@ impl Config {
         let mut config = Config {
             listen: listen(&cli.listen, &mut faults),
             web: web_config(cli, &mut faults),
+            allowed_paths: endpoint::listed_paths("--allow-paths", &cli.allow_paths, &mut faults),
             admin: admin(cli, &mut faults),
             endpoints: endpoints(flags, cli, file.as_ref(), &mut faults),
             endpoints_file: flags
@@ -396,6 +399,7 @@ fn clear_defaults(cli: &mut Cli) {
         &mut cli.tenant_headers,
         &mut cli.replica_labels,
         &mut cli.group_labels,
+        &mut cli.allow_paths,
     ] {
         list.retain(|text| normalize_keyword(text) != "none");
     }
@@ -529,7 +533,7 @@ fn endpoints(
         let tls = is_read.then(|| tls::from_flags(cli, https_host, faults)).flatten();
         let endpoint = EndpointSetting {
             authorization: authorization::from_flags(cli, faults),
-            lent_paths: endpoint::lent_paths(
+            lent_paths: endpoint::listed_paths(
                 "--remote-lend-credentials-to",
                 &cli.remote_lend_credentials_to,
                 faults,

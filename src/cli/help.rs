@@ -9,7 +9,7 @@ const INDENT: usize = 30;
 /// The headings in `--help`, each with the prefixes of its flags. A flag goes under the first
 /// match.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Listeners", &["--config", "--listen", "--web-config", "--admin"]),
+    ("Listeners", &["--config", "--listen", "--allow-", "--web-config", "--admin"]),
     ("Endpoint", &["--remote", "--instance-id"]),
     ("Sources", &["--source-", "--replica-", "--group-", "--tenant-", "--trust"]),
     (

@@ -156,8 +156,8 @@ impl EndpointSetting {
 /// Default of `remote_timeout`, as in Prometheus.
 pub const TIMEOUT: Millis = Millis(30_000);
 
-/// Checks the paths of `lend_credentials_to`, which stand at this flag or key.
-pub fn lent_paths(flag: &str, texts: &[String], faults: &mut Faults) -> Vec<String> {
+/// Checks the paths of `lend_credentials_to` or `--allow-paths`, which stand at this flag or key.
+pub fn listed_paths(flag: &str, texts: &[String], faults: &mut Faults) -> Vec<String> {
     let paths = Vec::from_iter(texts.iter().flat_map(|it| split_list(it)).map(str::to_owned));
     for path in &paths {
         if !path.starts_with('/') || path.trim_end_matches('*').contains(['*', '?', '%']) {

@@ -31,6 +31,7 @@ use KeyTarget::{Commas, List, Path, Switch, Text};
 pub const KEYS: &[(&str, KeyTarget)] = &[
     ("listen", List(|cli| &mut cli.listen)),
     ("web_config", Path(|cli| &mut cli.web_config)),
+    ("allow_paths", List(|cli| &mut cli.allow_paths)),
     ("admin", Text(|cli| &mut cli.admin)),
     ("admin_web_config", Path(|cli| &mut cli.admin_web_config)),
     ("remote", Text(|cli| &mut cli.remote)),

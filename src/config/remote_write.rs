@@ -24,7 +24,7 @@ use super::{authorization, forward_proxy, issuer};
 use crate::base::limits::ENDPOINTS_MAX;
 use crate::base::text::is_hidden;
 use crate::base::time::Millis;
-use crate::config::endpoint::lent_paths;
+use crate::config::endpoint::listed_paths;
 use crate::config::relabel;
 use crate::config::section::texts;
 use crate::config::unset::without_unset;
@@ -180,7 +180,7 @@ fn endpoint(
         authorization,
         issuer: issuer::from_section(section, named, faults),
         relabel_rules: relabel::rules(section, faults),
-        lent_paths: lent_paths(&lending, &lent.unwrap_or_default(), faults),
+        lent_paths: listed_paths(&lending, &lent.unwrap_or_default(), faults),
         proxies: forward_proxy::from_section(section, faults),
         headers,
         remote_timeout,

@@ -154,6 +154,8 @@ fn remedy(refusal: Refusal, health: Option<EndpointHealth>) -> Option<&'static s
         | Refusal::Unauthorized
         | Refusal::NameTooLong
         | Refusal::RemoteWriteOnly
+        | Refusal::Administration
+        | Refusal::LocalStorage
         | Refusal::WritePathOnly
         | Refusal::NoStorage
         | Refusal::UnknownWrite

@@ -387,6 +387,8 @@ impl SourceConn {
         let announcement = BodyKind::of(&head);
         let (protocol, intent) =
             (announced_protocol(announcement), Intent::of(&head, announcement));
+        let config = self.core.config();
+        config.exposure.judge(&head, intent, &config.endpoints)?;
         let is_passing = match intent {
             Intent::Query => {
                 self.resolver.on_query();
@@ -406,7 +408,6 @@ impl SourceConn {
                     && self.resolver.lets_pass()
             }
         };
-        let config = self.core.config();
         // This only predicts how to read the body. `follow_route` decides once it is complete.
         let likely_route = match is_passing {
             true => RouteDecision::Forward,

@@ -37,6 +37,7 @@ use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::LedgerDriver;
 use crate::ledger::io::registry::{LedgerHandle, LedgerRegistry};
+use crate::proxy::exposure::Exposure;
 use crate::proxy::failed_replays::FailedReplays;
 use crate::proxy::parking::ParkedTasks;
 use crate::proxy::side_reader::SideReader;
@@ -498,6 +499,7 @@ pub struct CoreSettings {
     /// The route for heads in the common form, which is not yet specific to an endpoint.
     pub common_route: Route,
     pub identity_config: Arc<IdentityConfig>,
+    pub exposure: Exposure,
     /// The `--merge` setting: how standbys' samples are used to fill gaps.
     pub merge: MergeMode,
     pub body_bytes_max: usize,

@@ -1,7 +1,8 @@
 //! The path of a request, which stays on one core.
 //!
 //! 1. [`acceptor`] assigns the connection to a core, and [`worker`] runs that core's loop.
-//! 2. [`conn`] reads a request from the [`source_stream`]. `read_body` refuses one that is too large.
+//! 2. [`conn`] reads a request from the [`source_stream`]. `read_body` refuses one that is too large,
+//!    and [`exposure`] one that would open too much of the storage.
 //! 3. [`source_resolver`] has [`sender`](crate::sender) find its source, and decides its route.
 //!    A query has neither, and
 //!    `conn/query.rs` passes it on.
@@ -46,6 +47,7 @@ pub mod conn;
 pub mod core;
 pub mod discard_watch;
 pub mod disproofs;
+pub mod exposure;
 pub mod failed_replays;
 pub mod fan_out;
 pub mod group_monitor;

@@ -21,6 +21,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
     let Config {
         listen,
         web: source_access,
+        allowed_paths,
         admin,
         endpoints,
         health_tick,
@@ -90,6 +91,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         ("--health-tick", *health_tick != now.health_tick),
         ("--health-expiry", expiry.expiry != now.expiry.expiry),
         ("--health-expiry-max", expiry.expiry_max != now.expiry.expiry_max),
+        ("--allow-paths", *allowed_paths != now.allowed_paths),
         ("--max-body", *body_bytes_max != now.body_bytes_max),
         ("--merge", *merge != now.merge),
         ("--hold-window", *hold_window != now.hold_window),

@@ -13,6 +13,7 @@ use crate::config::tls::TlsSetting;
 use crate::credentials::io::renewer::CredentialRenewer;
 use crate::credentials::io::watched::{Watched, read_again};
 use crate::proxy::core::{CoreSettings, RelaySettings, RouteTable};
+use crate::proxy::exposure::Exposure;
 use crate::queue::io::handle::QueueHandle;
 use crate::runtime::body_budget::LargeBodyBudget;
 use crate::runtime::clock::Clock;
@@ -106,6 +107,11 @@ impl EndpointRegistry {
             routes: self.routes.clone(),
             common_route: Route::common(),
             identity_config: Arc::new(config.recognition.clone()),
+            exposure: Exposure {
+                allowed_paths: config.allowed_paths.clone(),
+                is_reached_from_network: (config.listen.iter())
+                    .any(|it| !it.ip().to_canonical().is_loopback()),
+            },
             merge: config.merge,
             body_bytes_max: config.body_bytes_max,
             decoded_bytes_max: config.decoded_bytes_max,
@@ -158,6 +164,7 @@ impl EndpointRegistry {
             route: Arc::new(setting.route(&config.instance_id)),
             credentials,
             loan_rules: setting.loan_rules(),
+            lent_paths: setting.lent_paths.clone(),
             tenant_headers: config.recognition.tenant_headers.clone(),
             relabelling: Relabelling::new(
                 setting.relabel_rules.clone(),

@@ -56,6 +56,8 @@ pub struct Endpoint {
     pub credentials: Option<CredentialRenewer>,
     /// `None` if the endpoint has no credentials, or its URL sets the whole path.
     pub loan_rules: Option<LoanRules>,
+    /// `lend_credentials_to`, which also opens these paths if there is nothing to lend.
+    pub lent_paths: Vec<String>,
     pub tenant_headers: TenantHeaders,
     /// Whether the endpoint is reached directly or through an outbound proxy.
     pub way_out: WayOut,
@@ -524,6 +526,7 @@ mod tests {
                     .expect("an address"),
                 credentials: None,
                 loan_rules: None,
+                lent_paths: Vec::new(),
                 tenant_headers: Default::default(),
                 relabelling: Relabelling::default(),
                 secret_files: SecretFiles::default(),

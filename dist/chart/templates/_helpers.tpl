@@ -110,7 +110,7 @@ The pods' topology spread constraints: the user's, and those of `podAntiAffinity
 
 {{/* The top-level keys of the program's configuration. */}}
 {{- define "highlander.keys" -}}
-listen web_config admin admin_web_config remote remote_user remote_password remote_password_file remote_ca_file
+listen web_config allow_paths admin admin_web_config remote remote_user remote_password remote_password_file remote_ca_file
 remote_cert_file remote_key_file remote_server_name remote_lend_credentials_to remote_insecure_skip_verify remote_timeout health_tick
 health_expiry health_expiry_max instance_id source_identity trusted_proxies replica_labels group_labels tenant_headers
 trust_weight max_body merge hold_window gap_wait failback_delay hold_memory hold_dir hold_dir_size max_decoded max_lag

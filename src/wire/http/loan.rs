@@ -2,7 +2,7 @@
 
 use crate::wire::http::head::{Head, target_path};
 use crate::wire::http::rewrite::{AddedHeaders, Route, TargetMapping};
-use crate::wire::http::storage_path::{PathKind, readings};
+use crate::wire::http::storage_path::{PathKind, is_listed};
 use crate::wire::http::tenant::TenantHeaders;
 
 /// Parts of the names of parameters that carry a credential.
@@ -32,20 +32,10 @@ impl LoanRules {
         let path = target_path(head.target);
         match PathKind::of(&self.prefix, path) {
             PathKind::Write if ["POST", "PUT"].contains(&head.method) => Loan::Granted,
-            _ if self.names(path) => Loan::Granted,
+            _ if is_listed(&self.further_paths, path) => Loan::Granted,
             PathKind::Unknown => Loan::IfRemoteWrite,
             PathKind::Write | PathKind::Guarded => Loan::Denied,
         }
-    }
-
-    fn names(&self, path: &[u8]) -> bool {
-        self.further_paths.iter().any(|named| {
-            let is_named = |path: &String| match named.strip_suffix('*') {
-                Some(start) => format!("{path}/").starts_with(start),
-                None => path == named.trim_end_matches('/'),
-            };
-            readings(path).is_some_and(|both| both.iter().all(is_named))
-        })
     }
 }
 

@@ -24,6 +24,10 @@ pub enum Refusal {
     BodyMalformed,
     /// Name and password are missing or wrong.
     Unauthorized,
+    /// The request would administer the storage, and no setting lists its path.
+    Administration,
+    /// The request would read a storage that other machines can't reach themselves.
+    LocalStorage,
     /// The request is no write, and would go with the endpoint's client certificate.
     NotLent,
     /// An endpoint has relabelling rules, and the request can't be decoded.
@@ -128,6 +132,14 @@ impl Refusal {
             Refusal::BodyTooLarge => (413, "the body is larger than --max-body"),
             Refusal::BodyMalformed => (400, "the body is neither a snappy block nor a zstd frame"),
             Refusal::Unauthorized => (401, "the user name or password is missing or wrong"),
+            Refusal::Administration => (
+                403,
+                "this request would administer the storage: ask the storage itself, or list the path in --allow-paths",
+            ),
+            Refusal::LocalStorage => (
+                403,
+                "the storage is at a loopback address, so only writes are passed on: ask the storage itself, or list the path in --allow-paths",
+            ),
             Refusal::NotLent => (
                 403,
                 "only writes are passed on, because the storage gets Highlander's client certificate (see lend_credentials_to)",
@@ -220,6 +232,8 @@ impl Refusal {
             | Refusal::BodyTooLarge
             | Refusal::NoBodyMemory
             | Refusal::Unauthorized
+            | Refusal::Administration
+            | Refusal::LocalStorage
             | Refusal::PasswordChecksBusy
             | Refusal::NameTooLong
             | Refusal::TooManyGroups

@@ -32,6 +32,17 @@ pub enum PathKind {
     Unknown,
 }
 
+/// What a request could do at a storage that asks for no login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// A write, or a health check.
+    Harmless,
+    Reads,
+    /// The request administers, or its meaning depends on the server.
+    Administers,
+    Unknown,
+}
+
 /// How an entry of the table is compared with a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Match {
@@ -95,6 +106,10 @@ const HEALTH_TREE: &str = "/-/";
 /// InfluxDB's path, which other servers use for remote write.
 pub const INFLUX_WRITE: &str = "/write";
 
+/// Dashboards list rules and alerts here. Without a prefix, Mimir's `/api/v1/alerts` has the
+/// Alertmanager's configuration.
+const RULE_LISTS: [&str; 2] = ["/api/v1/rules", "/prometheus/api/v1/alerts"];
+
 /// Returns the entries of the table that are compared in this way.
 fn entries(way: Match) -> impl Iterator<Item = (Purpose, &'static str)> {
     let rows = ROUTES.iter().filter(move |it| it.1 == way);
@@ -147,32 +162,90 @@ impl PathKind {
         let searched = [&written, &resolved].map(|path| {
             format!("{}/", write.and_then(|end| path.strip_suffix(end)).unwrap_or(path))
         });
-        // The operator has chosen the prefix, so only a match that reaches beyond it counts.
-        let is_beyond_prefix = |path: &String, tree: &str| {
-            path.rfind(tree).is_some_and(|at| at + tree.len() > prefix.len() + 1)
-        };
         let mut trees = entries(Tree).filter(|it| !it.0.is_write());
-        if trees.any(|(_, tree)| searched.iter().any(|it| is_beyond_prefix(it, tree))) {
+        if trees.any(|(_, tree)| searched.iter().any(|it| is_beyond(&prefix, it, tree))) {
             return PathKind::Guarded;
         }
         match write {
             Some(_) if written == resolved => PathKind::Write,
-            _ if has_guarded_word(&written[prefix.len()..]) => PathKind::Guarded,
+            _ if guarded_words(&written[prefix.len()..]).next().is_some() => PathKind::Guarded,
             Some(_) => PathKind::Write,
             None => PathKind::Unknown,
         }
     }
 }
 
-fn has_guarded_word(path: &str) -> bool {
-    let mut words = path.split(|it: char| !it.is_ascii_alphabetic());
-    entries(Part).any(|it| path.contains(it.1))
-        || words.any(|word| entries(Word).any(|it| it.1 == word))
+impl Effect {
+    /// Classifies a request for a sender's `path` behind the `prefix` of an endpoint's URL.
+    pub fn of(method: &str, prefix: &[u8], path: &[u8]) -> Effect {
+        let kind = PathKind::of(prefix, path);
+        // Cortex deletes series at the path at which it lists them.
+        if method == "DELETE" {
+            return Effect::Administers;
+        }
+        if kind == PathKind::Write {
+            return Effect::Harmless;
+        }
+        let Some([written, resolved]) = readings(path) else { return Effect::Administers };
+        if written != resolved {
+            return if kind == PathKind::Unknown { Effect::Unknown } else { Effect::Administers };
+        }
+        let prefix = String::from_utf8_lossy(prefix);
+        let path = format!("{prefix}{written}").to_ascii_lowercase();
+        let (own, with_slash) = (&path[prefix.len()..], format!("{path}/"));
+        let has_tree = |purpose| {
+            entries(Tree).any(|it| it.0 == purpose && is_beyond(&prefix, &with_slash, it.1))
+        };
+        let lists_rules = method == "GET" && RULE_LISTS.iter().any(|it| path.ends_with(it));
+        match Purpose::of_other(path.as_bytes()) {
+            Some(Health) => Effect::Harmless,
+            _ if kind == PathKind::Unknown => Effect::Unknown,
+            _ if lists_rules => Effect::Reads,
+            _ if has_tree(Administration) => Effect::Administers,
+            // A label or a tenant may be called `config`.
+            Some(Read) => Effect::Reads,
+            // A gateway may take writes at `/distributor/push`.
+            _ if is_named_as_write(own) && !has_tree(Read) => Effect::Harmless,
+            _ if guarded_words(own).any(|it| it == Administration) => Effect::Administers,
+            _ => Effect::Reads,
+        }
+    }
+}
+
+/// Returns whether the last segment of a path says write, push or receive. A service's name, such
+/// as `thanos-receive`, does not count: an ingress puts that before the write path.
+pub fn is_named_as_write(path: &str) -> bool {
+    let last = path.rsplit('/').next().unwrap_or_default();
+    let last = last.to_ascii_lowercase().replace(['-', '_'], "");
+    ["write", "push", "receive"].contains(&&*last) || last.ends_with("remotewrite")
+}
+
+/// The operator has chosen the prefix, so only a match that reaches beyond it counts.
+fn is_beyond(prefix: &str, path: &str, tree: &str) -> bool {
+    path.rfind(tree).is_some_and(|at| at + tree.len() > prefix.len() + 1)
+}
+
+/// Returns the purpose of each word in a path that suggests reading or administration.
+fn guarded_words(path: &str) -> impl Iterator<Item = Purpose> {
+    let has_word = |word| path.split(|it: char| !it.is_ascii_alphabetic()).any(|it| it == word);
+    let parts = entries(Part).filter(|it| path.contains(it.1));
+    parts.chain(entries(Word).filter(move |it| has_word(it.1))).map(|it| it.0)
+}
+
+/// Returns whether an operator has listed a path, or its beginning before a `*`.
+pub fn is_listed(list: &[String], path: &[u8]) -> bool {
+    list.iter().any(|listed| {
+        let is_listed = |path: &String| match listed.strip_suffix('*') {
+            Some(start) => format!("{path}/").starts_with(start),
+            None => path == listed.trim_end_matches('/'),
+        };
+        readings(path).is_some_and(|both| both.iter().all(is_listed))
+    })
 }
 
 /// Returns a decoded path without empty segments: as it is written, and with `..` resolved. Returns `None` if it
 /// leaves its root, or has characters that some servers take for a separator or decode again.
-pub fn readings(path: &[u8]) -> Option<[String; 2]> {
+fn readings(path: &[u8]) -> Option<[String; 2]> {
     let decoded = percent_decode(path).decode_utf8().ok()?;
     if decoded.contains(|it: char| it.is_control() || "%;?#\\".contains(it)) {
         return None;
@@ -295,5 +368,33 @@ mod tests {
             "/internal",
             &["/", "/receive", "/insert/0/prometheus", "/overwrite", "/monitoring/thread"],
         );
+    }
+
+    #[test]
+    fn dashboards_read_and_only_writes_and_health_checks_are_harmless() {
+        let table = [
+            (Effect::Harmless, "POST", "/api/v1/write /otlp/v1/metrics /distributor/push"),
+            (Effect::Harmless, "GET", "/-/ready /-/healthy /health /api/v1/write"),
+            (Effect::Reads, "POST", "/api/v1/query /api/v1/read /select/0/prometheus/federate"),
+            (Effect::Reads, "GET", "/api/v1/label/config/values /api/v1/export /api/v1/rules"),
+            (Effect::Reads, "GET", "/prometheus/api/v1/alerts /api/v1/export/push /vmui"),
+            (
+                Effect::Administers,
+                "GET",
+                "/flags /api/v1/alerts /snapshot/create /debug/pprof/heap",
+            ),
+            (Effect::Administers, "GET", "/api/v1/query/../admin/tsdb/delete_series /flags;/ping"),
+            (Effect::Administers, "POST", "/-/quit /api/v1/rules /config/v1/rules/a/push /flush"),
+            (Effect::Administers, "POST", "/api/v1/admin/tsdb/delete_series/ping /api/v2/delete"),
+            (Effect::Administers, "DELETE", "/api/v1/series /x"),
+            (Effect::Unknown, "POST", "/ /w /receive"),
+        ];
+        for (effect, method, paths) in table {
+            for path in paths.split(' ') {
+                assert_eq!(Effect::of(method, b"", path.as_bytes()), effect, "{method} {path}");
+            }
+        }
+        assert_eq!(Effect::of("GET", b"/internal", b"/api/v1/query"), Effect::Reads);
+        assert_eq!(Effect::of("POST", b"/api/v1", b"/admin/tsdb/snapshot"), Effect::Administers);
     }
 }

@@ -250,6 +250,7 @@ fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
         history: AnswerHistory::default(),
         credentials: None,
         loan_rules: None,
+        lent_paths: Vec::new(),
         tenant_headers: Default::default(),
         relabelling: Default::default(),
         secret_files: Default::default(),

@@ -52,8 +52,7 @@ fn credentials_of_each_kind_go_with_writes_only() {
             ("POST /unknown", WRITE, b"drop all".to_vec(), false, ""),
             ("POST /unknown", "", b"{}".to_vec(), false, "data"),
             ("GET /api/v1/export", "", Vec::new(), false, "data"),
-            ("GET /api/v1/label/../export", "", Vec::new(), false, "data"),
-            ("POST /api/v1/write/..//%61dmin/tsdb/delete_series", WRITE, block(), false, "data"),
+            ("POST //api/v1/%65xport", WRITE, block(), false, "data"),
         ]
         .into_iter()
         .enumerate()
@@ -72,6 +71,7 @@ fn credentials_of_each_kind_go_with_writes_only() {
             );
             assert!(is_lent || head.contains("Bearer theirs"), "{head}");
         }
+        assert_eq!(ask(&rig.proxy, "GET /api/v1/label/../export", "", b"").status, 403);
         await_note(&rig, "lends its credentials to writes only");
         assert!(!rig.status().to_string().contains(&format!("={secret}")));
     }
@@ -87,10 +87,7 @@ fn a_queue_lends_nothing_either_and_a_sender_can_choose_no_other_tenant() {
         &["bearer_token: ours", "headers: {X-Scope-OrgID: ours}", "delivery: queued", &queue],
     )]);
     let lines = format!("{WRITE}X-Scope-OrgID: other\r\n");
-    assert_eq!(
-        ask(&rig.proxy, "POST /api/v1/admin/tsdb/delete_series", &lines, &block()).status,
-        204
-    );
+    assert_eq!(ask(&rig.proxy, "POST /api/v1/export", &lines, &block()).status, 204);
     until("it is sent", || !endpoint.got().is_empty());
     assert!(!["ours", "other"].iter().any(|it| last_head(&endpoint).contains(it)));
 }
@@ -231,4 +228,29 @@ fn entries_as_prometheus_takes_them_deliver() {
     assert_eq!((endpoint.got().len(), with_login, secure.kinds().len()), (3, 1, 1));
     let status = rig.status().to_string();
     assert!(status.contains(&format!("{}#3", endpoint.address)) && !status.contains("%6Fld"));
+}
+
+#[test]
+fn administration_and_reads_of_a_local_storage_need_a_listed_path() {
+    const DELETE: &str = "POST /api/v1/admin/tsdb/delete_series";
+    for (listen, listed, expected) in [
+        ("127.0.0.1:0", &[][..], [204, 204, 403, 403]),
+        ("0.0.0.0:0", &[], [204, 403, 403, 403]),
+        ("0.0.0.0:0", &["/api/v1/export"], [204, 204, 403, 403]),
+        ("0.0.0.0:0", &["/*"], [204; 4]),
+    ] {
+        let endpoint = Endpoint::storage();
+        let proxy = Proxy::with("epoll", endpoint.address, |cli| {
+            cli.listen = vec![listen.into()];
+            cli.allow_paths = Vec::from_iter(listed.iter().map(|it| (*it).to_owned()));
+        });
+        let answers = [
+            ask(&proxy, "POST /api/v1/write", WRITE, &block()),
+            ask(&proxy, "GET /api/v1/export", "", b""),
+            ask(&proxy, DELETE, "", b""),
+            ask(&proxy, &format!("{DELETE}?highlander_group=g"), WRITE, &block()),
+        ];
+        assert_eq!(answers.map(|it| it.status), expected, "{listen} {listed:?}");
+        assert_eq!(endpoint.got().len(), expected.iter().filter(|it| **it == 204).count());
+    }
 }
