@@ -46,6 +46,12 @@ impl Authenticator {
         &self.rules
     }
 
+    /// Returns whether the listeners ask for a password now. The rules of a connection from another
+    /// node are never renewed, because its requests are not checked.
+    pub fn has_users(&self) -> bool {
+        !self.password_checker.rules().users.is_empty()
+    }
+
     /// Takes the client's name from its TLS certificate, if it has sent one.
     pub fn on_handshake(&mut self, stream: &SourceStream) {
         self.login.certificate = stream.peer_certificates().first().and_then(|own| name_of(own));

@@ -364,7 +364,7 @@ impl SourceConn {
     fn parse_head(&mut self) -> Result<HeadProgress, RequestError> {
         let mut room = header_room();
         let head = Head::parse(self.buffer.bytes(), &mut room).map_err(Refusal::Head)?;
-        let Some(head) = head else { return Ok(HeadProgress::Partial) };
+        let Some(mut head) = head else { return Ok(HeadProgress::Partial) };
         if let Some(authenticator) = &mut self.authenticator
             // The node that relayed it has checked the login.
             && !self.resolver.has_valid_relay_token(&head)
@@ -384,10 +384,13 @@ impl SourceConn {
             }
             self.resolver.on_login(authenticator.login());
         }
+        let config = self.core.config();
+        // A storage that reads its tenant from the login needs it too.
+        head.has_own_login = self.authenticator.as_ref().is_some_and(Authenticator::has_users)
+            && !config.identity_config.tenant_headers.contain(b"authorization");
         let announcement = BodyKind::of(&head);
         let (protocol, intent) =
             (announced_protocol(announcement), Intent::of(&head, announcement));
-        let config = self.core.config();
         config.exposure.judge(&head, intent, &config.endpoints)?;
         let is_passing = match intent {
             Intent::Query => {

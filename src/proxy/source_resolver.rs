@@ -24,7 +24,6 @@ use crate::runtime::metrics::Counter;
 use crate::sender::attribution::Sender;
 use crate::sender::claim::{Claim, Hop};
 use crate::sender::connection::{BodyValues, Connection, TenantNames};
-use crate::sender::identity::IdentityMode;
 use crate::sender::io::attachment::{
     Attachment, HeardRequest, find_source_of_metadata, withdraw_sources,
 };
@@ -148,10 +147,7 @@ impl SourceResolver {
             false => TenantNames::Current,
         };
         self.sender.set_rules(&config.identity_config, tenant_names);
-        // In `User` mode, different users are different sources of one tenant.
-        if config.identity_config.identity != IdentityMode::User {
-            self.credentials.on_head(head);
-        }
+        self.credentials.on_head(head);
         let token = head.relay_token.filter(|_| config.relay.is_some()).unwrap_or_default();
         if self.relay_token == token && self.sender.is_same_head(head) && self.is_token_fresh() {
             return Ok(());

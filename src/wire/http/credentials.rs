@@ -41,7 +41,7 @@ pub struct CredentialReader {
 }
 
 impl CredentialReader {
-    /// Updates the fingerprints from the credential headers of a new request.
+    /// Updates the fingerprints from the credential headers that a new request passes on.
     pub fn on_head(&mut self, head: &Head<'_>) {
         let mut values = [None; CREDENTIAL_HEADERS.len()];
         for header in head.headers {
@@ -49,6 +49,7 @@ impl CredentialReader {
                 values[place].get_or_insert(header.value);
             }
         }
+        values[0].take_if(|_| head.has_own_login);
         for (place, value) in values.into_iter().enumerate() {
             let hash = value.map(XxHash3_64::oneshot);
             if std::mem::replace(&mut self.hashes[place], hash) != hash {

@@ -108,6 +108,8 @@ pub struct Head<'b> {
     pub expects_continue: bool,
     /// The `Connection` header names other headers that must not be passed on.
     pub names_hop_by_hop: bool,
+    /// `Authorization` is a login to this program, and must not be passed on. The caller sets this.
+    pub has_own_login: bool,
     /// `X-Scope-OrgID`, if it comes exactly once.
     pub tenant: Option<&'b [u8]>,
     /// `Content-Type`, if it comes exactly once.
@@ -220,6 +222,7 @@ impl<'b> Head<'b> {
             persistence: found.persistence(version),
             expects_continue: found.expects_continue(version),
             names_hop_by_hop: found.names_hop_by_hop,
+            has_own_login: false,
             tenant: found.tenant,
             content_type: found.content_type.filter(|_| found.content_type_count == 1),
             content_encoding: found.content_encoding.filter(|_| found.content_encoding_count == 1),

@@ -123,7 +123,7 @@ impl Route {
         let own = match name.len() {
             4 => is("host"),
             6 => is("expect"),
-            13 => is("authorization") && self.authorization.is_some(),
+            13 => is("authorization") && (self.authorization.is_some() || head.has_own_login),
             17 if is(RELAY_TOKEN_HEADER) => true,
             21 => is("x-highlander-instance"),
             _ => false,

@@ -163,7 +163,7 @@ fn a_certificate_is_wanted_and_only_a_good_one_lets_in() {
 }
 
 #[test]
-fn only_users_push_and_their_names_go_no_further_than_before() {
+fn only_users_push_and_their_logins_go_no_further() {
     on_each_driver(|driver| {
         let (authority, endpoint) = (Authority::new(), Endpoint::storage());
         let hash = bcrypt::hash("secret", 4).expect("a hash");
@@ -187,9 +187,22 @@ fn only_users_push_and_their_names_go_no_further_than_before() {
         assert_eq!(proxy.connect().ask(&twice).status, 401);
         assert_eq!(client.ask(&with_user(&request, "ann:Secret")).status, 401);
         assert_eq!(endpoint.got().len(), 3);
+        assert!(endpoint.got().iter().all(|it| !it.head.contains("Authorization")));
         assert_eq!(proxy.count(Counter::Unauthorized), 5);
         proxy.running.stop();
     });
+}
+
+#[test]
+fn a_checked_login_is_passed_on_if_it_names_the_tenant() {
+    let (authority, endpoint) = (Authority::new(), Endpoint::storage());
+    let hash = bcrypt::hash("secret", 4).expect("a hash");
+    let proxy = Proxy::with("epoll", endpoint.address, |cli| {
+        cli.web_config = authority.file("web.yml", &format!("basic_auth_users:\n  ann: {hash}\n"));
+        cli.tenant_headers = vec!["Authorization".into()];
+    });
+    assert_eq!(proxy.connect().ask(&with_user(&push(1, b"body"), "ann:secret")).status, 204);
+    assert!(endpoint.got()[0].head.contains("Authorization: Basic"));
 }
 
 /// The thread that checks passwords has a low priority, and gets a hundredth of a busy machine.

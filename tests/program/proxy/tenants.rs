@@ -196,13 +196,11 @@ fn a_standby_with_other_credentials_is_named_unless_it_is_known_to_be_a_replica(
         cli.remote_user = Some("ours".into());
         cli.remote_password = "made-up".parse().ok();
     };
-    let by_user = |cli: &mut Cli| cli.source_identity = Some("user".into());
     // The pair that is named comes last, so that the others have had at least as long.
     let scenes = [
         (with_admin(&endpoint), pair("/w?highlander_group=g", users)),
         (with_admin(&endpoint), pair("/w", ["team1:old", "team1:new"])),
         (with_admin_and(&endpoint, own_login), pair("/w", users)),
-        (with_admin_and(&endpoint, by_user), pair("/w", users)),
         (with_admin(&endpoint), pair("/w", users)),
     ];
     let mut clients = scenes.each_ref().map(|(proxy, _)| [proxy.connect(), proxy.connect()]);
