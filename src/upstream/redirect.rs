@@ -70,12 +70,17 @@ pub(super) async fn follow(
             return Err(SendError::NotLeading);
         }
         let destination = Destination::Redirected(id, endpoint.config_version, server.number);
-        let redirected = redirected_head(head, &url, credentials, &endpoint.route.added);
-        let outgoing = outgoing.with_other_head(redirected);
+        let (added, tenants) = (&endpoint.route.added, &endpoint.tenant_headers);
+        let mut outgoing =
+            outgoing.with_other_head(redirected_head(head, &url, credentials, added, tenants));
+        // Otherwise the present content of the secret files would be put back in.
+        if credentials == CredentialPolicy::Removed {
+            outgoing.credentials = credentials;
+        }
         let credentials = endpoint
             .credentials
             .as_ref()
-            .filter(|_| [credentials, outgoing.credentials] == [CredentialPolicy::Kept; 2]);
+            .filter(|_| outgoing.credentials == CredentialPolicy::Kept);
         let hop = Hop { destination, credentials, proxy: server.way_out.plain_proxy() };
         (conn, answer) = renewal::send(to, hop, &outgoing).await?;
         if answer.status < 300 {

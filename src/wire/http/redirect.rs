@@ -2,13 +2,16 @@
 //!
 //! The rules are those of Go's HTTP client, which Prometheus uses. After 307 and 308 the same
 //! request goes to the new URL. After 301, 302 and 303 it would become a GET without the data, so
-//! these are not followed. Unlike Go, we also keep a source's API keys from another host.
+//! these are not followed. Unlike Go, we also keep API keys and the endpoint's own headers from
+//! another host.
 
 use std::fmt;
 
 use crate::wire::http::answer::header_values;
 use crate::wire::http::credentials::CREDENTIAL_HEADERS;
+use crate::wire::http::loan::is_secret_parameter;
 use crate::wire::http::rewrite::AddedHeaders;
+use crate::wire::http::tenant::TenantHeaders;
 use crate::wire::http::url::{Url, UrlFault};
 
 /// Limit on the redirects followed for one request, as in Go.
@@ -88,13 +91,15 @@ pub enum CredentialPolicy {
 /// Headers that Go removes for another host, whoever has set them.
 const SENSITIVE_HEADERS: [&str; 4] = ["authorization", "cookie", "cookie2", "www-authenticate"];
 
-/// Rewrites a request head for the redirect's URL. `added` are the endpoint's configured `headers`;
-/// an API key among those is kept even when credentials are removed.
+/// Rewrites a request head for the redirect's URL. `added` are the endpoint's configured headers. Any
+/// of them may be a secret, so they count as credentials. Only one that names the tenant does not:
+/// without it, the samples would reach another tenant.
 pub fn redirected_head(
     head: &[u8],
     to: &Url,
     credentials: CredentialPolicy,
     added: &AddedHeaders,
+    tenants: &TenantHeaders,
 ) -> Vec<u8> {
     let mut lines = head.split_inclusive(|byte| *byte == b'\n');
     let method = lines.next().and_then(|first| first.split(|byte| *byte == b' ').next());
@@ -108,9 +113,13 @@ pub fn redirected_head(
     let is_dropped = |line: &[u8]| {
         let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
         let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
-        let is_of_source =
-            || CREDENTIAL_HEADERS.into_iter().any(|it| is(it) && !added.replaces(it));
-        let is_credential = || SENSITIVE_HEADERS.into_iter().any(is) || is_of_source();
+        let is_own_secret = |own: &str| {
+            added.replaces(own) && (is_secret_parameter(name) || !tenants.may_contain(own))
+        };
+        let is_credential = || {
+            SENSITIVE_HEADERS.into_iter().chain(CREDENTIAL_HEADERS).any(is)
+                || str::from_utf8(name).is_ok_and(is_own_secret)
+        };
         is("host") || (credentials == CredentialPolicy::Removed && is_credential())
     };
     lines.filter(|line| !is_dropped(line)).for_each(|line| out.extend_from_slice(line));
@@ -189,7 +198,8 @@ mod tests {
         let head = b"POST /w?k=v HTTP/1.1\r\nHost: a\r\nAUTHORIZATION: Basic eA==\r\n\
                      X-Scope-OrgID: t\r\nContent-Length: 3\r\n\r\n";
         let written = |to: &str, credentials| {
-            let head = redirected_head(head, &url(to), credentials, &AddedHeaders::default());
+            let (added, tenants) = Default::default();
+            let head = redirected_head(head, &url(to), credentials, &added, &tenants);
             String::from_utf8(head).expect("text")
         };
         let expected = "POST /x?y HTTP/1.1\r\nHost: b:1\r\nAUTHORIZATION: Basic eA==\r\n\
@@ -201,15 +211,16 @@ mod tests {
     }
 
     #[test]
-    fn api_keys_go_to_another_host_only_if_they_are_the_endpoints_own_headers() {
-        let all = "api-key: 1\r\nX-API-Key: 2\r\nX-Auth-Token: 3\r\n";
+    fn of_api_keys_and_the_endpoints_own_headers_only_the_tenant_goes_to_another_host() {
+        let all = "api-key: 1\r\nX-Own: 2\r\nX-Tenant-Token: 3\r\nX-Scope-OrgID: 4\r\nX-A: 5\r\n";
         let head = |lines: &str| format!("POST /w HTTP/1.1\r\nHost: b\r\n{lines}\r\n").into_bytes();
-        let written = |credentials, added: &AddedHeaders| {
-            redirected_head(&head(all), &url("http://b/w"), credentials, added)
+        let own =
+            AddedHeaders::new(["X-Own", "X-Tenant-Token", "X-Scope-OrgID"].map(|it| (it, "")));
+        let written = |credentials| {
+            let tenants = TenantHeaders::default();
+            redirected_head(&head(all), &url("http://b/w"), credentials, &own, &tenants)
         };
-        let (none, own) = (AddedHeaders::default(), AddedHeaders::new([("X-API-Key", "2")]));
-        assert_eq!(written(CredentialPolicy::Kept, &none), head(all));
-        assert_eq!(written(CredentialPolicy::Removed, &none), head(""));
-        assert_eq!(written(CredentialPolicy::Removed, &own), head("X-API-Key: 2\r\n"));
+        assert_eq!(written(CredentialPolicy::Kept), head(all));
+        assert_eq!(written(CredentialPolicy::Removed), head("X-Scope-OrgID: 4\r\nX-A: 5\r\n"));
     }
 }

@@ -7,6 +7,7 @@ use crate::authority::*;
 use crate::proxy::admin::{admin, get, text, with_admin};
 use crate::proxy::fan::{config, quick, stanza};
 use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, stored, write};
+use crate::proxy::relabel::rig_of;
 use crate::support::*;
 
 /// An endpoint that answers everything with this status and `Location`.
@@ -161,4 +162,20 @@ fn an_endpoints_refusal_is_named_with_its_error_message() {
     assert_eq!(proxy.connect().ask(&one(1.0)).status, 400);
     let expected = format!("storage '{}' answers 400: out of order", strict.address);
     assert!(wrong(&proxy).contains(&expected), "{}", wrong(&proxy));
+}
+
+#[test]
+fn an_entrys_secret_headers_do_not_go_to_another_host() {
+    let (far, file) = (Endpoint::storage(), temp_file("hush"));
+    let first = redirecting(307, format!("http://localhost:{}/w", far.address.port()));
+    let secrets = format!(
+        "http_headers: {{X-A: {{secrets: [hush]}}, X-B: {{files: ['{}']}}}}",
+        file.display()
+    );
+    let keys = [&secrets, "headers: {X-C: hush, X-Scope-OrgID: team}"];
+    let rig = rig_of(&[stanza(&first, "/w", &keys)]);
+    assert_eq!(rig.proxy.connect().ask(&one(1.0)).status, 204);
+    assert_eq!(first.got()[0].head.matches("hush").count(), 3);
+    let head = &far.got()[0].head;
+    assert!(!head.contains("hush") && head.contains("X-Scope-OrgID: team"), "{head}");
 }
