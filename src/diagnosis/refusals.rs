@@ -156,6 +156,7 @@ fn remedy(refusal: Refusal, health: Option<EndpointHealth>) -> Option<&'static s
         | Refusal::RemoteWriteOnly
         | Refusal::Administration
         | Refusal::LocalStorage
+        | Refusal::Unfilterable
         | Refusal::WritePathOnly
         | Refusal::NoStorage
         | Refusal::UnknownWrite

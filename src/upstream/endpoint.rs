@@ -164,7 +164,7 @@ pub struct AnswerHistory {
     pub rejection_log_limit: LogRateLimit,
     /// The latest final rejection. It is a fault only if samples are lost by it.
     pub last_rejection: LastError,
-    /// The latest request that went without the endpoint's credentials or relabelling, or in 1.0, for the status' notes.
+    /// The latest request that went without the endpoint's credentials, or in 1.0, for the status' notes.
     pub last_remark: LastError,
 }
 

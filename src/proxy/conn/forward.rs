@@ -62,12 +62,12 @@ impl SourceConn {
         {
             return Err(Refusal::UnknownWrite.into());
         }
-        let Endpoint { relabelling, history, .. } = request.config.endpoints.of(first);
-        if !relabelling.rules.is_empty() && request.intent != Intent::Read {
-            if request.announcement == BodyKind::UnknownWrite {
-                return Err(Refusal::UnknownWrite.into());
-            }
-            history.last_remark.note(self.core.cached_now(), || "gets requests that are not remote write, which write_relabel_configs can't filter".into());
+        let has_rules = !request.config.endpoints.of(first).relabelling.rules.is_empty();
+        if has_rules && request.intent != Intent::Read {
+            return Err(match request.announcement {
+                BodyKind::UnknownWrite => Refusal::UnknownWrite.into(),
+                BodyKind::Write(_) | BodyKind::Other => Refusal::Unfilterable.into(),
+            });
         }
         let body_bytes = body.bytes;
         let head = match request.form {

@@ -32,6 +32,8 @@ pub enum Refusal {
     NotLent,
     /// An endpoint has relabelling rules, and the request can't be decoded.
     NotRelabelled,
+    /// An endpoint has relabelling rules, and the request is not remote write.
+    Unfilterable,
     /// An endpoint's relabelling rules make a series too large. A reload can mend that.
     Overgrown,
     /// Too many passwords wait to be checked.
@@ -146,6 +148,9 @@ impl Refusal {
             ),
             Refusal::NotRelabelled => {
                 (400, "the body can't be relabelled: it is malformed or above --max-decoded")
+            }
+            Refusal::Unfilterable => {
+                (415, "the storage has write_relabel_configs, which apply only to remote write")
             }
             Refusal::Overgrown => (503, "write_relabel_configs make a series far too large"),
             Refusal::PasswordChecksBusy => {
@@ -270,6 +275,7 @@ impl Refusal {
             | Refusal::CopiesUnreadable
             | Refusal::NotLent
             | Refusal::NotRelabelled
+            | Refusal::Unfilterable
             | Refusal::Overgrown
             | Refusal::HoldFull => Persistence::KeepAlive,
         }

@@ -176,10 +176,10 @@ fn a_reload_changes_the_rules_also_for_a_source_that_is_forwarded_unread() {
 }
 
 #[test]
-fn another_protocol_passes_unfiltered_with_a_note() {
+fn another_protocol_gets_415_and_does_not_pass_the_rules_by() {
     let endpoint = Endpoint::storage();
     let rig = rig_of(&[stanza(&endpoint, "", &[RULES])]);
-    assert_eq!(rig.proxy.connect().ask(&push(1, b"up 1")).status, 204);
-    assert_eq!(endpoint.got()[0].body, b"up 1");
-    await_note(&rig, "write_relabel_configs can't filter");
+    let answer = rig.proxy.connect().ask(&push(1, b"up 1"));
+    assert!(answer.status == 415 && find(&answer.body, b"write_relabel_configs").is_some());
+    assert!(endpoint.got().is_empty());
 }
