@@ -222,6 +222,7 @@ fn refuse_connection(stream: TcpStream) {
 /// Answers the requests of one connection, one after the other.
 fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
     let (from, first) = (stream.peer_addr()?, server.access.rules());
+    let is_local = is_from_this_machine(from.ip(), stream.local_addr()?.ip());
     let tls = first.tls.as_ref().map(|tls| &tls.config);
     let mut stream = AdminStream::new(stream, tls, &server.is_stopping)?;
     let (mut bytes, mut idle_max) = (Vec::new(), ADMIN_IO_TIMEOUT);
@@ -276,6 +277,10 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
         };
         let page = match who {
             None => answer_stranger(&request, server),
+            Some(_) if request.is_command() && !is_local && !rules.requires_identity => Page::text(
+                PageStatus::Forbidden,
+                "commands from another machine need a login. Run this on the node's machine, or add users to --admin-web-config\n",
+            ),
             Some(who) => answer(&request, server, &who, from),
         };
         let body: &[u8] = if request.is_head { &[] } else { &page.body };
@@ -285,6 +290,11 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
         }
         idle_max = ADMIN_IDLE_MAX;
     }
+}
+
+/// A listener that is bound to one address of the machine is reached over loopback from that address.
+fn is_from_this_machine(peer: IpAddr, listener: IpAddr) -> bool {
+    peer.to_canonical().is_loopback() || peer == listener
 }
 
 fn refuse_request(mut stream: AdminStream<'_>, status: PageStatus, why: &str) -> io::Result<()> {
@@ -311,6 +321,10 @@ struct AdminRequest {
 impl AdminRequest {
     fn path(&self) -> &[u8] {
         self.target.split(|byte| *byte == b'?').next().unwrap_or_default()
+    }
+
+    fn is_command(&self) -> bool {
+        Action::of(self.path()).is_some()
     }
 }
 
@@ -496,5 +510,18 @@ fn health_page(faults: &[Finding], good: &str) -> Page {
                 .map(|it| plain(&it.line()).into_owned() + "\n");
             Page::text(PageStatus::Unavailable, &String::from_iter(lines))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_loopback_and_the_listeners_own_address_are_this_machine() {
+        let ip = |text: &str| text.parse().expect("an address");
+        let peers = ["127.0.0.1", "::1", "::ffff:127.0.0.2", "10.0.0.1", "10.0.0.2"];
+        let found = peers.map(|it| is_from_this_machine(ip(it), ip("10.0.0.1")));
+        assert_eq!(found, [true, true, true, true, false]);
     }
 }

@@ -101,11 +101,13 @@ impl ReportedFault {
         let (kind, text) = (self.kind.clone(), plain(&self.text).into_owned());
         let mut incident =
             Incident { kind, tenant, group, text, node: Some(node.to_string()), ..known };
-        // Pasted here, a loopback address would steer this machine's node.
+        // Pasted here, a loopback address would steer this machine's node. Any other address takes
+        // commands from here only with a login.
         let Reach { admin, login } = incident.ctl.clone().unwrap_or_default();
         let address = admin.trim_start_matches("https://").parse::<SocketAddr>().ok();
-        let is_reached =
-            address.is_some_and(|it| !it.ip().is_loopback() || node.ip().is_loopback());
+        let has_login = ["--user", "--cert-file"].iter().any(|it| login.contains(it));
+        let is_reached = address
+            .is_some_and(|it| has_login && !it.ip().is_loopback() || node.ip().is_loopback());
         if incident.command.is_some() && !is_reached {
             let value = if admin.is_empty() { "its admin address" } else { &admin };
             incident.remedy = format!(
@@ -130,8 +132,8 @@ mod tests {
 
     #[test]
     fn another_nodes_command_never_steers_a_node_of_this_machine() {
-        let command = |admin: Option<&str>| {
-            let ctl = admin.map(|it| Reach { admin: it.into(), login: String::new() });
+        let command = |admin: Option<&str>, login: &str| {
+            let ctl = admin.map(|it| Reach { admin: it.into(), login: login.into() });
             let flags = ctl.as_ref().map(Reach::flags).unwrap_or_default();
             let incident =
                 Incident { command: Some(format!("ctl skip{flags}")), ctl, ..Incident::default() };
@@ -140,11 +142,13 @@ mod tests {
                 .command
         };
         assert_eq!(
-            command(Some("10.0.0.2:9092")).as_deref(),
-            Some("ctl skip --admin 10.0.0.2:9092")
+            command(Some("10.0.0.2:9092"), " --user NAME").as_deref(),
+            Some("ctl skip --admin 10.0.0.2:9092 --user NAME")
         );
-        for admin in [Some("127.0.0.1:9092"), Some("https://[::1]:9092"), None] {
-            assert_eq!(command(admin).as_deref(), Some("ctl skip --admin ADDRESS"));
+        for admin in
+            [Some("10.0.0.2:9092"), Some("127.0.0.1:9092"), Some("https://[::1]:9092"), None]
+        {
+            assert_eq!(command(admin, "").as_deref(), Some("ctl skip --admin ADDRESS"));
         }
     }
 }

@@ -263,3 +263,26 @@ fn a_user_who_trusts_the_listener_controls_it_from_a_terminal() {
     assert!(code == Some(1) && text.contains("no answer from the admin listener"), "{text}");
     proxy.running.stop();
 }
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs root and ip")]
+fn without_a_login_another_machine_may_look_but_not_steer() {
+    // In a network of its own, connections to the first address come from the second.
+    let script = r#"
+        ip link set lo up && ip address add 192.0.2.1 dev lo && ip address add 192.0.2.2 dev lo &&
+            ip route replace local 192.0.2.1 dev lo src 192.0.2.2 table local || exit
+        timeout 60 "$0" --remote none --admin 0.0.0.0:9092 --cores 1 --log-level error &
+        until "$0" status >/dev/null 2>&1; do kill -0 $! || exit; sleep 0.1; done
+        "$0" status --admin 192.0.2.1:9092 >/dev/null; echo "looks $?"
+        "$0" ctl acknowledge --admin 192.0.2.1:9092 2>&1; echo "from afar $?"
+        "$0" ctl acknowledge 2>&1; echo "from here $?"
+        kill $!; wait
+    "#;
+    let mut command = std::process::Command::new("unshare");
+    command.args(["--net", "sh", "-c", script, env!("CARGO_BIN_EXE_highlander")]);
+    let output = command.output().expect("unshare is installed");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    for part in ["looks 0", "another machine need a login", "from afar 1", "from here 0"] {
+        assert!(printed.contains(part), "{part}: {output:?}");
+    }
+}
