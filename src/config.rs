@@ -49,7 +49,7 @@ use crate::runtime::log::{Format, Level};
 use crate::runtime::process::memory_limit;
 use crate::sender::identity::IdentityConfig;
 use crate::wire::http::rewrite::EndpointPath;
-use crate::wire::http::storage_path::Purpose;
+use crate::wire::http::storage_path::is_named_as_write;
 use crate::wire::http::url::{Url, UrlFault, redacted};
 use address::{ADMIN_PORT, PORT, address};
 pub use cluster::Cluster;
@@ -583,7 +583,7 @@ fn remote(text: Option<&str>, faults: &mut Faults) -> EndpointSetting {
         Ok(url) => {
             let path = url.path.trim_end_matches('/');
             // A whole write path is copied from a `remote_write` entry, and gets no sender's path.
-            let path = match Purpose::RemoteWrite.ends().any(|end| path.ends_with(end)) {
+            let path = match is_named_as_write(path) {
                 true => EndpointPath::Fixed(path.into()),
                 false => EndpointPath::Prefix(path.into()),
             };

@@ -183,6 +183,18 @@ fn the_path_of_a_remote_is_a_prefix() {
 }
 
 #[test]
+fn a_remote_whose_last_segment_says_write_push_or_receive_is_whole() {
+    let is_whole = |path: &str| {
+        let cli = Cli { remote: some(&format!("http://a{path}?db=b")), ..Cli::default() };
+        let config = Config::from_cli(&cli).expect(path);
+        matches!(config.endpoints[0].mount.path, EndpointPath::Fixed(_))
+    };
+    let whole = ["/api/v1/prom/write", "/write/", "/push", "/receive", "/ws/api/v1/remote_write"];
+    assert_eq!(whole.map(is_whole), [true; 5]);
+    assert_eq!(["/thanos-receive", "/write/prometheus", "/overwrite"].map(is_whole), [false; 3]);
+}
+
+#[test]
 fn a_password_is_shown_nowhere() {
     let cli = Cli {
         remote_user: some("me"),
