@@ -39,6 +39,7 @@ use crate::runtime::driver::DriverKind;
 use crate::tls::fault::TlsFault;
 use crate::tls::session::{SEAL_CHUNK_BYTES, TlsSession};
 use crate::wire::http::answer::AnswerHead;
+use crate::wire::http::url::Scheme;
 
 /// Identifies an endpoint's name for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -71,6 +72,8 @@ pub struct UpstreamConn {
     pub wrote_all: bool,
     /// When the TLS files that the handshake has used had last changed.
     pub tls_since: Millis,
+    /// The URL of the last request without its secrets, if an endpoint has answered 404.
+    pub not_found_url: Option<Box<str>>,
 }
 
 /// The reading side. At most one read is under way at a time.
@@ -150,7 +153,12 @@ impl UpstreamConn {
             writer: UpstreamWriter { half, mode },
             wrote_all: true,
             tls_since: Millis(0),
+            not_found_url: None,
         }
+    }
+
+    pub fn scheme(&self) -> Scheme {
+        if self.reader.tls.is_some() { Scheme::Https } else { Scheme::Http }
     }
 
     /// Returns the bytes of the head that has just been read.

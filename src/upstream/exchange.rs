@@ -17,6 +17,7 @@ use monoio::io::{AsyncReadRent as _, AsyncWriteRentExt as _};
 use monoio::net::TcpStream;
 
 use crate::base::limits::{ERROR_BODY_DEADLINE, FIRST_READ_BYTES, LEADER_WAIT_TIMEOUT};
+use crate::base::text::{plain, shortened};
 use crate::base::time::Millis;
 use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::runtime::metrics::{AnswerClass, Counter};
@@ -36,6 +37,7 @@ use crate::wire::http::head::{HeadError, Persistence};
 use crate::wire::http::meaning::{Meaning, WriteAnswer};
 use crate::wire::http::redirect::CredentialPolicy;
 use crate::wire::http::reply::Refusal;
+use crate::wire::http::url::Scheme;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Why a request got no usable response.
@@ -237,6 +239,9 @@ enum ExchangeResult {
     Failed(SendError),
 }
 
+/// A sender may choose the path. This is enough for Azure's URLs, which are the longest.
+const QUOTED_URL_BYTES_MAX: usize = 250;
+
 /// Connect timeout for another node. A live node accepts sooner, and a longer wait would outlast
 /// the election of a new leader.
 const NODE_CONNECT_TIMEOUT: Millis = Millis(2000);
@@ -258,9 +263,12 @@ pub(super) async fn send_to(
     outgoing: &OutgoingRequest,
 ) -> SendResult {
     let (now, begun) = context.clock.both();
-    let result = try_send(context, slot, (to, now), may_send, outgoing).await;
+    let mut result = try_send(context, slot, (to, now), may_send, outgoing).await;
     if context.traffic == Traffic::Queries {
         return result;
+    }
+    if let Ok((conn, answer)) = &mut result {
+        conn.not_found_url = (answer.status == 404).then(|| url_of(conn.scheme(), outgoing.head()));
     }
     if let Some(class) = answer_class(&result) {
         let span = result.is_ok().then(|| context.clock.nanos().since(begun));
@@ -275,6 +283,21 @@ pub(super) async fn send_to(
         note_error(context, endpoint, result.as_ref().err());
     }
     result
+}
+
+/// Returns the URL that a head of ours asks for, without the query, which may hold a secret.
+fn url_of(scheme: Scheme, head: &[u8]) -> Box<str> {
+    let head = String::from_utf8_lossy(head);
+    // `Host` is the second line.
+    let mut seconds = head.lines().map(|line| line.split(' ').nth(1).unwrap_or_default());
+    let (target, host) = (seconds.next().unwrap_or_default(), seconds.next().unwrap_or_default());
+    let url = match target.starts_with('/') {
+        true => format!("{}://{host}{target}", scheme.text()),
+        // An outbound proxy gets the whole URL.
+        false => target.to_owned(),
+    };
+    let (place, query) = url.split_once('?').map_or((&*url, ""), |it| (it.0, "?***"));
+    format!("{}{query}", plain(&shortened(place, QUOTED_URL_BYTES_MAX))).into()
 }
 
 /// Returns a result's metric label, or `None` if the result is not counted.
@@ -727,11 +750,12 @@ pub fn error_message(conn: &UpstreamConn, answer: &AnswerHead) -> String {
         return "answers 200 with an HTML page, probably a login page: check its URL and credentials".into();
     }
     let (status, text) = (answer.status, answer_text(conn, answer));
+    let url = conn.not_found_url.as_ref().map(|it| format!(" for {it}")).unwrap_or_default();
     match WriteAnswer::of(status, &text).meaning {
         // The sender sees a success, so the log is the only place for the explanation.
         it @ Meaning::NotElected => format!("answers {status}: {text} ({})", it.remedy()),
-        _ if text.is_empty() => format!("answers {status}"),
-        _ => format!("answers {status}: {}", page_title(&text).unwrap_or(&text)),
+        _ if text.is_empty() => format!("answers {status}{url}"),
+        _ => format!("answers {status}{url}: {}", page_title(&text).unwrap_or(&text)),
     }
 }
 

@@ -34,6 +34,7 @@ use crate::wire::remote_write::encoding::Encoding;
 const EXPECTATION_FAILED: u16 = 417;
 
 /// The result of relaying a request.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each request an allocation")]
 enum LeaderAnswer {
     /// The leader has responded: the connection, and the head of its response.
     Answered(UpstreamConn, AnswerHead),

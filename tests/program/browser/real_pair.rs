@@ -72,7 +72,7 @@ fn an_unreachable_target_is_named_within_three_scrapes_and_a_refused_group_comes
     });
     let browser = Browser::start(&dir);
     browser.open(&format!("http://{admin}/"));
-    browser.until("document.querySelector('.group .why')?.textContent.includes('answers 404: 404 page not found')");
+    browser.until("document.querySelector('.group .why')?.textContent.match(/answers 404 for http:.*: 404 page not found/) != null");
     assert!(browser.holds("document.querySelector('.group .name').textContent === 'wrong'"));
     browser.until_text("Samples in group 'wrong' are being lost");
     browser.until("document.querySelector('#losses code').textContent.includes('job=\"node\"')");

@@ -59,7 +59,8 @@ fn a_queue_keeps_what_is_answered_401_403_or_404_and_the_status_says_so() {
         let rig = start(&storage, Folder::new());
         assert_eq!([1, 2].map(|at| push(&rig, "a", "Bearer t", at)), [204; 2]);
         rig.await_wrong(&[
-            &format!("{status}: not you"),
+            &format!("answers {status}"),
+            ": not you",
             "of replica 'a'",
             "in tenant 'a'",
             "queue",

@@ -4,7 +4,7 @@ use highlander::base::secret::Secret;
 use highlander::wire::remote_write::protocol::Protocol;
 
 use crate::authority::*;
-use crate::proxy::admin::{admin, get, text, with_admin};
+use crate::proxy::admin::{admin, get, text, with_admin, with_admin_and};
 use crate::proxy::fan::{config, quick, stanza};
 use crate::proxy::handover::{await_hand_overs, long_ago_ms, now_ms, stored, write};
 use crate::proxy::relabel::rig_of;
@@ -178,4 +178,15 @@ fn an_entrys_secret_headers_do_not_go_to_another_host() {
     assert_eq!(first.got()[0].head.matches("hush").count(), 3);
     let head = &far.got()[0].head;
     assert!(!head.contains("hush") && head.contains("X-Scope-OrgID: team"), "{head}");
+}
+
+#[test]
+fn a_404_is_named_with_the_url_that_was_asked_for_and_without_its_query() {
+    let endpoint =
+        Endpoint::start(|_| b"HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\nno".to_vec());
+    let remote = format!("http://{}/v1", endpoint.address);
+    let proxy = with_admin_and(&endpoint, |cli| cli.remote = Some(format!("{remote}?key=hush")));
+    assert_eq!(proxy.connect().ask(&one(1.0)).status, 404);
+    let expected = format!("answers 404 for {remote}/api/v1/write?***: no");
+    until("the status names the URL", || wrong(&proxy).contains(&expected));
 }
