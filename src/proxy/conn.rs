@@ -408,6 +408,7 @@ impl SourceConn {
                 }
                 announcement == BodyKind::Other
                     && intent != Intent::Read
+                    && config.merge != MergeMode::Off
                     && self.resolver.lets_pass()
             }
         };

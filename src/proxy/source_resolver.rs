@@ -359,34 +359,18 @@ impl SourceResolver {
         self.decide(payload)
     }
 
-    /// Returns whether data that is not remote write bypasses the election, because nothing suggests
+    /// Returns whether data that is not remote write bypasses the election, because no weight says
     /// that its sender is a replica. It makes no source, so any number of applications can push.
     pub fn lets_pass(&mut self) -> bool {
         // On a balancer's connection, the full claim has the name of the previous request's replica.
-        let Some(Claim { group, name, weight: Weight(0), hop, login_of_unnamed, .. }) =
+        let Some(Claim { name, weight: Weight(0), hop: Hop::FromSource | Hop::FromNode, .. }) =
             self.sender.claim_of_head()
         else {
             return false;
         };
-        let groups = &self.core.groups;
-        let is_relaying = || {
-            groups.all().get(group).is_some_and(|it| matches!(it.view().role, NodeRole::Relay(_)))
-        };
-        let is_decided_here = match hop {
-            // Only the leader knows the names of all sources.
-            Hop::FromSource => login_of_unnamed.is_some() || !is_relaying(),
-            Hop::FromNode => true,
-            Hop::CopiesOfNode => false,
-        };
-        // Labels have moved the senders of remote write to groups of their own.
-        let is_beside_fleet = self.sender.is_grouped_by_labels() && login_of_unnamed.is_some();
-        let is_passing =
-            is_decided_here && (is_beside_fleet || groups.is_beside_remote_write(group, name));
-        if is_passing {
-            self.request = RequestRole::Passing;
-            self.attachment.take_if(|it| it.source.name == *name);
-        }
-        is_passing
+        self.request = RequestRole::Passing;
+        self.attachment.take_if(|it| it.source.name == *name);
+        true
     }
 
     /// Notes that the current request is a query. It has no source or group, and is no sign of life

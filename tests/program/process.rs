@@ -8,8 +8,10 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use highlander::tls::crypto_provider;
+use highlander::wire::remote_write::protocol::Protocol;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::proxy::handover::{now_ms, write};
 use crate::support::{Folder, make_fifo, temp_file, until, unused_address};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -256,7 +258,8 @@ fn the_log_begins_and_goes_on_as_the_originals() {
     lines.push(program.line_with("source"));
     let mut second = TcpStream::connect(address).expect("it listens");
     let second_address = second.local_addr().expect("a live socket");
-    push(&mut second, "");
+    // Without a weight, only remote write makes a source.
+    second.write_all(&write("b", 0, Protocol::V1, now_ms(), 1.0)).expect("it reads");
     lines.push(program.line_with("source"));
 
     let expected = [
@@ -406,7 +409,7 @@ fn a_state_file_that_cannot_be_written_is_logged_once_and_when_it_can_again() {
     let args = ["--state", file, "--health-tick", "50ms"];
     let (program, address) = Program::start(&format!("http://{}", storage()), &args);
     let mut stream = TcpStream::connect(address).expect("it listens");
-    push(&mut stream, "");
+    push(&mut stream, "?highlander_weight=1");
     program.line_with("can't save which replicas are promoted: ");
     std::thread::sleep(Duration::from_millis(500)); // Ten ticks more.
     std::fs::remove_dir(&beside).expect("it is empty");
@@ -419,7 +422,7 @@ fn a_state_file_that_cannot_be_written_is_logged_once_and_when_it_can_again() {
 
 #[test]
 fn a_pause_of_our_own_is_not_a_silence_of_the_sources() {
-    let args = ["-t", "200ms", "-e", "3s", "--health-expiry-max", "3s"];
+    let args = ["-t", "200ms", "-e", "3s", "--health-expiry-max", "3s", "--merge", "off"];
     let (program, address) = Program::start(&format!("http://{}", storage()), &args);
     let (mut first, mut second) = (
         TcpStream::connect(address).expect("it listens"),

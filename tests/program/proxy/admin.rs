@@ -43,8 +43,8 @@ pub fn value(metrics: &str, sample: &str) -> Option<f64> {
 /// A push of a source of a group, with names in the form of a URL.
 pub fn push_of(group: &str, tenant: &str, source: &str) -> Vec<u8> {
     format!(
-        "POST /w?highlander_group={group}&highlander_source={source} HTTP/1.1\r\nHost: a\r\n\
-         X-Scope-OrgID: {tenant}\r\nContent-Length: 1\r\n\r\nx"
+        "POST /w?highlander_group={group}&highlander_source={source}&highlander_weight=1 HTTP/1.1\r\n\
+         Host: a\r\nX-Scope-OrgID: {tenant}\r\nContent-Length: 1\r\n\r\nx"
     )
     .into_bytes()
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use highlander::cli::Cli;
 use highlander::runtime::metrics::Counter;
 use socket2::{Domain, Socket, Type};
 
@@ -14,8 +15,14 @@ use crate::support::*;
 /// The address of the balancer in these tests; other clients come from 127.0.0.1.
 const BALANCER: &str = "127.0.0.2";
 
+/// Has senders of any payload elected, even without a weight.
+pub fn elect_all(cli: &mut Cli) {
+    cli.merge = Some("off".into());
+}
+
 fn trusting(driver: &str, endpoint: &Endpoint) -> Proxy {
     Proxy::with(driver, endpoint.address, |cli| {
+        elect_all(cli);
         cli.trusted_proxies = vec![BALANCER.into()];
         cli.admin = Some("127.0.0.1:0".into());
     })
@@ -277,6 +284,7 @@ fn a_rule_sees_the_client_behind_a_trusted_proxy() {
     on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
+            elect_all(cli);
             cli.config = Some(file.clone());
             cli.trusted_proxies = vec![BALANCER.into()];
         });
@@ -294,6 +302,7 @@ fn a_weight_that_is_not_trusted_makes_nobody_heavier_and_no_two_sources() {
     on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
         let proxy = Proxy::with(driver, endpoint.address, |cli| {
+            elect_all(cli);
             cli.trust_weight = Some("false".into());
         });
         let mut first = proxy.connect();
@@ -317,7 +326,7 @@ fn rules_that_are_read_again_count_for_the_connections_that_are_there() {
         let heavy = |name: &str| {
             format!("trust_weight: false\nsources:\n- match: {{source: {name}}}\n  weight: 10\n")
         };
-        let rig = Rig::start(driver, &with(&heavy("a")), |_| {});
+        let rig = Rig::start(driver, &with(&heavy("a")), elect_all);
         let mut clients = [rig.proxy.connect(), rig.proxy.connect()];
         let request = |name: &str, body: &str| {
             let length = body.len();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use highlander::runtime::metrics::Counter;
 
+use crate::proxy::arrival::elect_all;
 use crate::support::*;
 
 fn bodies(endpoint: &Endpoint) -> Vec<String> {
@@ -92,7 +93,7 @@ fn with_identity_by_connection_one_connection_is_one_source() {
 fn sources_are_distinguished_by_name_and_each_group_promotes_its_own() {
     on_each_driver(|driver| {
         let endpoint = Endpoint::storage();
-        let proxy = Proxy::start(driver, endpoint.address);
+        let proxy = Proxy::with(driver, endpoint.address, elect_all);
         let mut client = proxy.connect();
         let mut say = |query: &str, tenant: &str, text: &str| {
             let request = format!(

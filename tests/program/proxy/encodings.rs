@@ -242,14 +242,14 @@ fn remote_write_that_nobody_here_can_read_is_refused_where_it_would_be_lost() {
         let otlp = "POST /v1/metrics?highlander_source=b HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\
                     Content-Type: application/x-protobuf\r\nContent-Encoding: gzip\r\n\r\notlp";
         assert_eq!(b.ask(otlp.as_bytes()).status, 204);
-        assert_eq!(bodies(&one), [b"first"]);
+        assert_eq!(bodies(&one), [&b"first"[..], b"otlp"]);
         let stanzas = [stanza(&one, "", &[]), stanza(&other, "", &[])];
         let proxy = Proxy::run(config(driver, &stanzas, |_| {}));
         let mut a = proxy.connect();
         assert_eq!(a.ask(&with_lines("a", 5, gzip, b"second")).status, 415);
-        assert_eq!((one.got().len(), other.got().len()), (1, 0));
+        assert_eq!((one.got().len(), other.got().len()), (2, 0));
         assert_eq!(a.ask(&write("a", 5, &[now_ms()], 1.0)).status, 204);
-        assert_eq!((one.got().len(), other.got().len()), (2, 1));
+        assert_eq!((one.got().len(), other.got().len()), (3, 1));
     });
 }
 

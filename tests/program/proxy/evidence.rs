@@ -177,6 +177,18 @@ fn a_silent_group_gives_way_when_memory_is_short() {
 }
 
 #[test]
+fn applications_without_a_weight_are_no_replicas_unless_merging_is_off() {
+    for (merge, forwarded) in [("series", 3), ("source", 3), ("off", 1)] {
+        let endpoint = Endpoint::storage();
+        let proxy = Proxy::with("epoll", endpoint.address, |cli| cli.merge = Some(merge.into()));
+        for (name, mut client) in ["a", "b", "c"].map(|it| (it, proxy.connect())) {
+            assert_eq!(client.ask(&otlp(&format!("highlander_source={name}"))).status, 204);
+        }
+        assert_eq!(endpoint.got().len(), forwarded, "{merge}");
+    }
+}
+
+#[test]
 fn applications_beside_a_pair_are_forwarded_unless_they_give_a_weight() {
     let storage = Storage::start(|_| Verdict::take());
     let rig = rig_with(&storage, never_lost);

@@ -116,13 +116,14 @@ fn requests_over_tls_go_out_as_they_came_and_are_answered_whole() {
                         Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n";
         assert_eq!(client.ask(chunked).body, b"abc");
         // A standby's body is read, dropped and answered.
-        let standby = push(0, &body(100_000));
+        assert_eq!(client.ask(&push(2, b"a")).status, 200);
+        let standby = push(1, &body(100_000));
         assert_eq!(
             connect(&proxy, &files, "proxy.example").expect("one").ask(&standby).status,
             204
         );
         client
-            .send(b"POST /w?highlander_weight=1 HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
+            .send(b"POST /w?highlander_weight=2 HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
         assert_eq!(client.answer().status, 200);
         // The connection ends with a TLS alert: it was not cut.
         client.assert_closed();
