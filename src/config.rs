@@ -166,6 +166,7 @@ impl Config {
         let mut faults = Faults::of_file(flags.config.as_deref().unwrap_or_default());
         let file = flags.config.as_deref().and_then(|path| ConfigFile::open(path, &mut faults));
         let mut cli = flags.clone();
+        keys::expand_paths(&mut cli, &mut faults);
         for list in [
             &mut cli.listen,
             &mut cli.trusted_proxies,
@@ -226,9 +227,7 @@ impl Config {
             ),
             hold_dir: match cli.hold_dir.as_deref() {
                 None => HoldDirSetting::Own,
-                Some(text) if ["none", "off"].contains(&&*text.trim().to_lowercase()) => {
-                    HoldDirSetting::None
-                }
+                Some(text) if keys::is_none(text) => HoldDirSetting::None,
                 Some(path) => HoldDirSetting::At(path.into()),
             },
             hold_dir_bytes_max: faults.size(
@@ -388,6 +387,7 @@ fn clear_defaults(cli: &mut Cli) {
         (&mut cli.max_lag, ["never", "off"]),
         (&mut cli.cores, ["all", "auto"]),
         (&mut cli.admin, ["none", "off"]),
+        (&mut cli.state, ["none", "off"]),
     ];
     for (field, words) in defaults {
         if field.as_deref().is_some_and(|text| words.contains(&&*text.trim().to_lowercase())) {

@@ -479,3 +479,28 @@ fn a_node_advertises_an_address_of_its_peers_family() {
     assert!(format!("{:?}", of("0.0.0.0:6746")).contains("all peers are IPv6"));
     assert_eq!(of("[::]:6746").ok(), some("[::1]:6746"));
 }
+
+#[test]
+fn a_word_or_a_tilde_is_no_path_below_the_files_folder() {
+    let folder = tempfile::tempdir().expect("a new folder");
+    let file = folder.path().join("h.yml");
+    let read = |text: &str| {
+        std::fs::write(&file, text).expect("a new file");
+        Config::from_cli(&Cli { config: file.to_str().map(str::to_owned), ..Cli::default() })
+    };
+    let config = read("hold_dir: none\nstate: none").expect("it is good");
+    assert_eq!((config.hold_dir, config.state), (HoldDirSetting::None, None));
+    let home = std::env::home_dir().expect("a home directory");
+    let entry = "remote_write: [{url: 'http://a', delivery: queued, queue: {dir: ~/q}}]";
+    let config = read(&format!("hold_dir: ~/hold\n{entry}")).expect("it is good");
+    assert_eq!(config.hold_dir, HoldDirSetting::At(home.join("hold")));
+    assert!(
+        matches!(&config.endpoints[0].delivery, Delivery::Queued(it) if it.dir == home.join("q"))
+    );
+    let by_flag = Config::from_cli(&Cli { hold_dir: some("~/hold"), ..Cli::default() });
+    assert_eq!(by_flag.expect("it is good").hold_dir, config.hold_dir);
+    for (text, fault) in [("hold_dir: ''", "names no folder"), ("hold_dir: ~ann/a", "whole path")] {
+        let found = read(text).expect_err(text).concat();
+        assert!(found.contains(fault), "{found}");
+    }
+}

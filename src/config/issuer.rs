@@ -147,17 +147,18 @@ fn oauth2(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Opt
         section.fault("grant_type", NO_JWT, faults);
     }
     let client_id = required_secret(section, ["client_id", "client_id_file"], named, faults);
-    let client_secret =
-        match section.optional("client_secret_file", faults).map(|it| named.path(&it)) {
-            // The file may be filled after the start.
-            Some(path) if !section.has("client_secret") => {
-                let text = named
-                    .read(&path, &section.path("client_secret_file"), faults)
-                    .unwrap_or_default();
-                SecretSource { file: Some((path, Trimmed::Around)), ..text.trim().into() }
-            }
-            _ => optional_secret(section, CLIENT_SECRET, named, faults).unwrap_or("".into()),
-        };
+    let secret_file = section.optional("client_secret_file", faults);
+    let client_secret = match secret_file
+        .map(|it| named.path(&it, &section.path("client_secret_file"), faults))
+    {
+        // The file may be filled after the start.
+        Some(path) if !section.has("client_secret") => {
+            let text =
+                named.read(&path, &section.path("client_secret_file"), faults).unwrap_or_default();
+            SecretSource { file: Some((path, Trimmed::Around)), ..text.trim().into() }
+        }
+        _ => optional_secret(section, CLIENT_SECRET, named, faults).unwrap_or("".into()),
+    };
     let (fields, proxies) =
         (token_fields(section, faults), forward_proxy::from_section(section, faults));
     let tls = section
@@ -252,7 +253,8 @@ fn azuread(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Op
             own.reject_unknown_keys(&["client_id", "tenant_id", "token_file_path"], &[], faults);
             let file = own.optional("token_file_path", faults);
             let file = file.as_deref().or(environment.get("AZURE_FEDERATED_TOKEN_FILE"));
-            let token_file = named.path(file.unwrap_or(AZURE_TOKEN_FILE));
+            let token_file =
+                named.path(file.unwrap_or(AZURE_TOKEN_FILE), &own.path("token_file_path"), faults);
             AzureIdentity::Workload {
                 tenant_id: id("tenant_id", faults),
                 client_id: id("client_id", faults),

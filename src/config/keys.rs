@@ -1,7 +1,7 @@
 //! Keys of the configuration file that are flags, too.
 
 use super::faults::{Faults, key_of};
-use super::named_files::NamedFiles;
+use super::named_files::{NamedFiles, expand_home};
 use super::section::{RefusedKey, Section, text, text_of};
 use super::yaml::{YamlNode, YamlValue};
 use crate::base::secret::Secret;
@@ -142,6 +142,23 @@ pub fn fill(cli: &mut Cli, root: &Section<'_>, named: &NamedFiles, faults: &mut 
     }
 }
 
+/// Expands a leading `~` in each path of the command line.
+pub fn expand_paths(cli: &mut Cli, faults: &mut Faults) {
+    for (key, slot) in KEYS {
+        if let KeyTarget::Path(field) = slot
+            && let Some(text) = field(cli)
+        {
+            let flag = format!("--{}", key.replace('_', "-"));
+            *text = expand_home(text, &flag, faults).to_string_lossy().into_owned();
+        }
+    }
+}
+
+/// Returns whether a word stands in place of a path, to say that there is none.
+pub fn is_none(text: &str) -> bool {
+    ["none", "off"].contains(&&*text.trim().to_lowercase())
+}
+
 /// Returns whether the command line has already set this field.
 fn is_given(cli: &mut Cli, slot: &KeyTarget) -> bool {
     match slot {
@@ -180,7 +197,10 @@ fn put(
     match slot {
         KeyTarget::Text(field) => *field(cli) = text(node, flag, faults),
         KeyTarget::Path(field) => {
-            let path = text(node, flag, faults).map(|text| named.path(&text));
+            let path = text(node, flag, faults).map(|text| match is_none(&text) {
+                true => text.into(),
+                false => named.path(&text, flag, faults),
+            });
             // Lossless: both parts of the path came from strings.
             *field(cli) = path.map(|path| path.to_string_lossy().into_owned());
         }

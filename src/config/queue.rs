@@ -167,7 +167,7 @@ fn queue_of(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Q
     let on_full = section.text("on_full", faults);
     let on_removed = section.text("on_removed", faults);
     QueueSetting {
-        dir: named.path(&dir),
+        dir: named.path(&dir, &section.path("dir"), faults),
         bytes_max: faults.size(&section.path("max_size"), &size, QUEUE_BYTES_MAX as usize) as u64,
         sync: sync(section, faults),
         in_flight_max: in_flight(section, faults),

@@ -213,7 +213,9 @@ pub fn tls(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Tl
     {
         section.fault(key, format_args!("excludes {key}_file: give one of them"), faults);
     }
-    let mut file = |key: &str| section.text(key, faults).map(|text| named.path(&text));
+    let mut file = |key: &str| {
+        section.text(key, faults).map(|text| named.path(&text, &section.path(key), faults))
+    };
     let (ca_file, cert_file, key_file) = (file("ca_file"), file("cert_file"), file("key_file"));
     let skips = section.text("insecure_skip_verify", faults);
     TlsSetting {

@@ -129,7 +129,7 @@ fn tls_server(
 ) -> Option<(ServerTls, ClientAuth)> {
     section.reject_unknown_keys(TLS_KEYS, TLS_REFUSED, faults);
     let mut file = |key: &str| {
-        let path = named.path(&section.text(key, faults)?);
+        let path = named.path(&section.text(key, faults)?, &section.path(key), faults);
         files.push(path.clone());
         Some(path)
     };
