@@ -20,6 +20,8 @@ const MARGIN: Millis = Millis(120_000);
 #[derive(Debug, Default)]
 struct Senders {
     path: Option<String>,
+    /// The parameters of the senders' URL that choose a database, without `?`.
+    database: String,
     /// The group is named after its values of `--group-labels`.
     is_labelled: bool,
     replicas: usize,
@@ -57,6 +59,7 @@ pub fn of(state: &AdminState, loss: &Loss) -> (String, String) {
     let writers = sources.iter().filter(|it| !it.is_reader());
     let senders =
         Senders {
+            database: destination.as_ref().map(|it| it.database_parameters()).unwrap_or_default(),
             path: destination.map(|it| lossy_text(it.path()).into_owned()),
             is_labelled: (state.ledgers.context.values.all.lock_blocking().groups)
                 .is_own(&first_seat.tenant, &first_seat.group),
@@ -110,6 +113,9 @@ fn offer(
         Some(of_tenant) => flags.extend(of_tenant),
         None => needs += &format!(" The storage's URLs or login must name the tenant {tenant}."),
     }
+    if !senders.database.is_empty() {
+        needs += &format!(" The storage's URLs must name the database {}.", senders.database);
+    }
     let values = Vec::from_iter(group.split('/'));
     if senders.is_labelled && !group.is_empty() && values.len() == settings.group_labels.len() {
         let matchers =
@@ -130,6 +136,8 @@ fn offer(
         });
         needs
             .extend(remote.is_none().then_some(" --remote is the storage's URL for remote write."));
+        let mark = if senders.database.is_empty() { "" } else { "?" };
+        let remote = remote.map(|url| format!("{url}{mark}{}", senders.database));
         flags.push(("remote", remote.unwrap_or_else(|| "URL".into())));
     }
     flags.extend(vec![("replica", "URL".into()); senders.replicas.max(2)]);
@@ -212,6 +220,8 @@ mod tests {
         };
         let expected = r#"--replica-labels __replica__ --tenant a --storage-match 'region="eu",cluster="it'\''s"' --storage URL --remote http://mimir:8080/api/v1/push --replica URL --replica URL"#;
         assert_eq!(flags(&settings, "a", &senders).0, expected);
+        let (command, _) = flags(&settings, "a", &Senders { database: "db=b".into(), ..senders });
+        assert!(command.contains("--remote 'http://mimir:8080/api/v1/push?db=b'"), "{command}");
         let (command, needs) = flags(&settings, "/insert/4", &Senders::default());
         assert!(needs.contains("--user and --password-file"), "{needs}");
         assert!(command.contains("__ --storage URL --remote URL"), "{command}");

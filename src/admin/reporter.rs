@@ -20,6 +20,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::message::REPORT_BYTES_MAX;
 use crate::incidents::loss_list::Loss;
+use crate::sender::destinations::First;
 use crate::sender::facts::Fact;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -27,6 +28,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const QUEUED_BRIEFLY: Millis = Millis(1_000);
 /// A piece's texts are shortened to each of these lengths in turn, until it fits into a datagram.
 const TEXT_TRUNCATION_BYTES: [usize; 4] = [usize::MAX, 600, 300, 80];
+/// An entry has three numbers of at most 20 digits, and their keys.
+const DESTINATIONS_PER_PIECE: usize = REPORT_BYTES_MAX / 100;
+/// With a login for each of a thousand tenants, a rotation takes about 20 s.
+const DESTINATIONS_PER_REPORT: usize = 100;
 
 /// A handle to the thread that exchanges status reports with the other nodes.
 pub struct ReporterThread {
@@ -48,6 +53,7 @@ struct Reporter {
     /// Losses before this index are resent in larger batches, for a node that has just joined.
     loss_catch_up_end_index: usize,
     unsent_facts: Vec<Fact>,
+    unsent_destinations: Vec<First>,
 }
 
 /// Starts the thread that exchanges status reports with the other nodes. `configured` is the number
@@ -66,6 +72,7 @@ pub fn start(
         next_loss_index: 0,
         loss_catch_up_end_index: 0,
         unsent_facts: Vec::new(),
+        unsent_destinations: Vec::new(),
     };
     let (nudge, nudges) = bounded(1);
     let thread =
@@ -124,6 +131,10 @@ impl Reporter {
         });
         let mut facts = Vec::new();
         for (from, piece) in pieces {
+            if let Ok(firsts) = Vec::<First>::deserialize(&piece["destinations"]) {
+                self.state.ledgers.context.values.on_destinations(&firsts);
+                continue;
+            }
             match Loss::from_json(&piece["loss"]) {
                 Some(loss) => {
                     let node = loss.node.clone().or_else(|| Some(from.to_string()));
@@ -144,6 +155,7 @@ impl Reporter {
         if has_joined {
             values.on_node_joined(now);
             self.unsent_facts.clear();
+            self.unsent_destinations.clear();
         }
         has_joined
     }
@@ -172,12 +184,23 @@ impl Reporter {
         let sent = losses.iter().filter(has_changed).take(ITEMS_MAX).chain(repeated);
         let pieces = sent.map(|loss| json!({ "loss": loss.to_json() }));
         let pieces = pieces.chain(split_report(&overview.report(&self.state)));
-        for piece in pieces.chain(self.next_facts()) {
+        for piece in pieces.chain(self.next_destinations()).chain(self.next_facts()) {
             // If the queue is full, the piece is left for the next report.
             encode_to_fit(piece)
                 .into_iter()
                 .for_each(|bytes| _ = self.cluster.own_reports.push(bytes));
         }
+    }
+
+    /// Returns the next of the first destinations, which have a rotation of their own: until a node
+    /// has them, it may put two teams into one group.
+    fn next_destinations(&mut self) -> Vec<Value> {
+        let unsent = &mut self.unsent_destinations;
+        if unsent.is_empty() {
+            *unsent = self.state.ledgers.context.values.destinations.load().all();
+        }
+        let next = unsent.split_off(unsent.len().saturating_sub(DESTINATIONS_PER_REPORT));
+        next.chunks(DESTINATIONS_PER_PIECE).map(|it| json!({ "destinations": it })).collect()
     }
 
     /// Returns the next of this node's conclusions about senders, which are all sent in rotation.

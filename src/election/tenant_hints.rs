@@ -1,5 +1,6 @@
 //! Hints that two sources of a group are not replicas: they send different credentials, or write to
-//! different URLs. A hint changes no decision; the status merely reports it.
+//! different URLs. A hint changes no decision; the status merely reports it. Different users, databases
+//! and workspaces are evidence, and get [groups of their own](crate::sender::destinations).
 //!
 //! # Credentials
 //!
@@ -8,17 +9,14 @@
 //!
 //! | the two sources | verdict |
 //! |---|---|
-//! | keep different users or tokens | different |
+//! | keep different tokens, or only one has a login | different |
 //! | share a token, and one gets the next token some minutes earlier | same |
 //! | have both rotated a token, as with OAuth 2.0 | same: such tokens identify no owner |
 //! | sign each request, as with SigV4 | unknown: no value lasts |
 //!
 //! # Destinations
 //!
-//! InfluxDB takes its database from `db=`, Amazon its workspace and Azure its rule from the path,
-//! and any gateway may do likewise. Senders that differ here may not be replicas. They are still
-//! not treated as separate tenants: that would rename existing groups, leak query tokens into group
-//! names, and store both replicas wherever a parameter only identifies the sender. Instead the
+//! A gateway may route by any path or parameter, but one may also just identify its sender. So the
 //! status reports the difference, and the operator gives each destination its own group.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +31,7 @@ use crate::base::time::Millis;
 use crate::election::replica_notes::Difference;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::wire::http::credentials::{CREDENTIAL_HEADERS, Fingerprint, Fingerprints};
+use crate::wire::http::destination::DATABASE_PARAMETERS;
 use crate::wire::http::head::{query_pairs, target_path};
 
 /// Minimum time between recorded changes, so that per-request signatures cause no contention.
@@ -142,8 +141,6 @@ const TARGET_BYTES_MAX: usize = 1024;
 const DESTINATION_UPDATE_INTERVAL_MIN: Millis = Millis(2_000);
 /// How long an unused destination is kept: longer than the longest common scrape interval.
 const DESTINATION_RETENTION: Millis = Millis(150_000);
-/// Parameters by which InfluxDB and GreptimeDB choose a database.
-const DATABASE_PARAMETERS: [&str; 5] = ["db", "rp", "bucket", "org", "orgID"];
 
 /// The paths and queries that one source has recently written to.
 #[derive(Debug, Default)]
@@ -198,6 +195,15 @@ impl DestinationLog {
 impl Destination {
     pub fn path(&self) -> &[u8] {
         self.target.split(|it| *it == b'?').next().unwrap_or_default()
+    }
+
+    /// Returns the parameters that choose a database, as they are written.
+    pub fn database_parameters(&self) -> String {
+        let query = String::from_utf8_lossy(&self.target[self.path().len()..]);
+        let is_database = |pair: &&str| {
+            pair.split_once('=').is_some_and(|it| DATABASE_PARAMETERS.contains(&it.0))
+        };
+        Vec::from_iter(query.split(['?', '&']).filter(is_database)).join("&")
     }
 
     /// Lists the parts in which two targets differ. Empty if they were never in use at the same
@@ -266,7 +272,7 @@ mod tests {
 
     #[test]
     fn credentials_that_stay_different_are_named_for_good() {
-        assert_eq!(changes(|_| User(1), |_| User(2)), [10]);
+        assert_eq!(changes(|_| Token(1), |_| Token(2)), [10]);
         assert_eq!(changes(|_| Token(1), |_| Absent), [10]);
         assert_eq!(changes(|_| Token(99), |at| Token(at / 600)), [10], "only one rotates");
         assert_eq!(changes(|at| User(at / 600), |at| User(99 + at / 600)), [10]);
@@ -321,5 +327,12 @@ mod tests {
             differences(&[("/w?db=a", 1), ("/w?db=a", 16), ("/w?db=b", 31), ("/w?db=b", 46)]),
             []
         );
+    }
+
+    #[test]
+    fn only_the_database_is_taken_from_a_query() {
+        let log = DestinationLog::default();
+        log.on_request(b"/w?db=a%20b&p=secret&rp=c&highlander_weight=1", Millis(0));
+        assert_eq!(log.recent(Millis(0))[0].database_parameters(), "db=a%20b&rp=c");
     }
 }

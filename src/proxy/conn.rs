@@ -398,7 +398,7 @@ impl SourceConn {
                 true
             }
             _ => {
-                self.resolver.identify(&head)?;
+                self.resolver.identify(&head, announcement)?;
                 if !self.has_sent_write && self.resolver.has_too_many_connections() {
                     self.core.handle.counters.add(Counter::ConnectionsRefused, 1);
                     return Err(Refusal::TooManyConnections.into());

@@ -14,7 +14,7 @@ use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::{self, RelayToken, RelayTokenError};
 use crate::election::group_state::{GroupState, RegistryFull};
 use crate::election::group_view::{NodeRole, RouteDecision};
-use crate::election::source::{Certainty, Payload, SourceName, Weight};
+use crate::election::source::{Certainty, GroupName, Payload, SourceName, Weight};
 use crate::election::source_state::{SenderReaction, SourceState};
 use crate::incidents::loss_list::GroupLabels;
 use crate::ledger::io::driver::Path;
@@ -24,12 +24,14 @@ use crate::runtime::metrics::Counter;
 use crate::sender::attribution::Sender;
 use crate::sender::claim::{Claim, Hop};
 use crate::sender::connection::{BodyValues, Connection, TenantNames};
+use crate::sender::destinations::First;
 use crate::sender::io::attachment::{
     Attachment, HeardRequest, find_source_of_metadata, withdraw_sources,
 };
 use crate::sender::io::shared_values::Senders;
 use crate::upstream::known_sources::SourceNames;
 use crate::wire::http::credentials::{CredentialReader, Credentials};
+use crate::wire::http::destination::Part;
 use crate::wire::http::head::{Head, Persistence};
 use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::announcement::{BodyKind, Intent};
@@ -46,6 +48,7 @@ pub struct SourceResolver {
     /// The 100 ms tick at which the relay token's age was last checked.
     token_checked_at: Millis,
     credentials: CredentialReader,
+    destination_basis: DestinationBasis,
     /// The registered source of the current claim, set once a request is complete.
     attachment: Option<Attachment>,
     /// Created by the source's first remote write request; other payloads need no ledger.
@@ -55,6 +58,15 @@ pub struct SourceResolver {
     own_relay_token: (RefCell<Option<Claim>>, LastRelayToken),
     /// The slip in the parameters of the last head, if it has one.
     odd_parameter: Option<String>,
+}
+
+/// All that the group of a destination depends on, besides the URL and the settings.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct DestinationBasis {
+    user: Option<u64>,
+    is_remote_write: bool,
+    /// See [`FirstDestinations::changes`](crate::sender::destinations::FirstDestinations::changes).
+    changes: u64,
 }
 
 /// The meaning of the current request for its source.
@@ -95,6 +107,7 @@ impl SourceResolver {
             relay_token_made: None,
             token_checked_at: Millis(0),
             credentials: CredentialReader::default(),
+            destination_basis: DestinationBasis::default(),
             attachment: None,
             ledger: OnceCell::new(),
             request: RequestRole::Own(Persistence::KeepAlive),
@@ -139,7 +152,7 @@ impl SourceResolver {
     }
 
     /// Finds the source that a head names.
-    pub fn identify(&mut self, head: &Head<'_>) -> Result<(), Refusal> {
+    pub fn identify(&mut self, head: &Head<'_>, kind: BodyKind) -> Result<(), Refusal> {
         self.request = RequestRole::Own(Persistence::KeepAlive);
         let config = self.core.config();
         let tenant_names = match self.core.groups.has_earlier_node() {
@@ -149,7 +162,16 @@ impl SourceResolver {
         self.sender.set_rules(&config.identity_config, tenant_names);
         self.credentials.on_head(head);
         let token = head.relay_token.filter(|_| config.relay.is_some()).unwrap_or_default();
-        if self.relay_token == token && self.sender.is_same_head(head) && self.is_token_fresh() {
+        let basis = DestinationBasis {
+            user: self.credentials.user(),
+            is_remote_write: kind != BodyKind::Other,
+            changes: self.core.ledgers.context.values.destinations.load().changes(),
+        };
+        if self.relay_token == token
+            && self.destination_basis == basis
+            && self.sender.is_same_head(head)
+            && self.is_token_fresh()
+        {
             return Ok(());
         }
         let (claim, made) = match self.claimed_by_node(token)? {
@@ -158,7 +180,14 @@ impl SourceResolver {
             None if head.expects_copies() => return Err(Refusal::RelayTokenForeign),
             Some((claim, made)) => (claim, Some(made)),
             None => {
-                let (claim, slips) = self.sender.read_head(head)?;
+                let (mut claim, slips) = self.sender.read_head(head)?;
+                // A health check or an application must not take the unnamed group from a pair.
+                let may_be_first = basis.is_remote_write || claim.weight > Weight(0);
+                self.group_by_destination(
+                    head,
+                    &mut claim,
+                    may_be_first.then(|| self.core.clock.unix_now()),
+                );
                 self.core
                     .handle
                     .counters
@@ -168,9 +197,34 @@ impl SourceResolver {
             }
         };
         (self.relay_token, self.relay_token_made) = (token.into(), made);
+        self.destination_basis = basis;
         self.sender.on_head(head, claim);
         self.follow_claim();
         Ok(())
+    }
+
+    /// Gives a sender the group of its [destination](crate::sender::destinations), unless its URL, a
+    /// rule or its labels name one. With `first_at`, its values become the first if none are known.
+    fn group_by_destination(
+        &self,
+        head: &Head<'_>,
+        claim: &mut Claim,
+        first_at: Option<UnixMillis>,
+    ) {
+        let (config, values) = (self.core.config(), &self.core.ledgers.context.values);
+        let GroupName { tenant, group } = &mut claim.group;
+        if !group.is_empty() || !config.identity_config.group_labels.is_empty() {
+            return;
+        }
+        let mut parts = Part::all_of(head);
+        parts.retain(|part| {
+            let mut endpoints = config.endpoints.all().iter();
+            endpoints.any(|it| part.reaches(&it.route.target, |name| it.replaces(name)))
+        });
+        if let Some(at) = first_at {
+            parts.iter().for_each(|it| values.on_own_destination(First::new(tenant, it, at)));
+        }
+        *group = values.destinations.load().group_of(tenant, &parts);
     }
 
     /// Lets go of the registered source if the connection now claims another.
@@ -496,7 +550,8 @@ impl SourceResolver {
     /// Returns the name of the standby that has probably sent a head without a valid login, if its
     /// promoted source is live. The body is not read, so the address stands in for replica labels.
     pub fn likely_standby(&self, head: &Head<'_>) -> Option<String> {
-        let (claimed, _) = self.sender.read_head(head).ok()?;
+        let (mut claimed, _) = self.sender.read_head(head).ok()?;
+        self.group_by_destination(head, &mut claimed, None);
         let (groups, now) = (&self.core.groups, self.core.now());
         let group = groups.all().get(&claimed.group)?.clone();
         let is_likely = |it: &&Arc<SourceState>| match claimed.login_of_unnamed {

@@ -16,6 +16,7 @@ use crate::base::limits::{GROUPS_MAX, SOURCES_MAX, STANDBY_REMEMBERED};
 use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::finding::GroupLabels;
 use crate::sender::absences::{Absences, Absent, Entry};
+use crate::sender::destinations::First;
 use crate::sender::disproved_sources::{Disproved, DisprovedSources, NamedSource};
 use crate::sender::dropped_groups::{DroppedGroups, Fate};
 use crate::sender::group_values::GroupValues;
@@ -79,6 +80,9 @@ pub struct Saved {
     dropped: Vec<(GroupLabels, Fate)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     absences: Vec<((GroupLabels, Absent), Entry)>,
+    /// These are kept beside the [`Values`], so the caller adds them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub destinations: Vec<First>,
 }
 
 /// One conclusion, for the other nodes. It fits into a datagram.
@@ -105,6 +109,7 @@ impl Saved {
             && self.scrapers.is_empty()
             && self.dropped.is_empty()
             && self.absences.is_empty()
+            && self.destinations.is_empty()
     }
 
     pub fn encode(&self) -> String {
@@ -123,6 +128,7 @@ impl Values {
             scrapers: self.scrapers.clone().into_iter().collect(),
             dropped: self.dropped.fates().map(|(group, it)| (group.clone(), *it)).collect(),
             absences: self.absences.entries().collect(),
+            destinations: Vec::new(),
         }
     }
 

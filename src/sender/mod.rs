@@ -3,6 +3,7 @@
 //! A head, the label values of a body and the time go in, and nothing here reads a socket or a clock.
 //!
 //! * [`identity`]: the source and group that a head names, under the operator's rules.
+//! * [`destinations`]: a group for each further user, database or workspace at the storage.
 //! * [`group_values`], [`replica_values`]: tell a sender's external labels from its targets' own.
 //!   Both count targets in a [`target_sample`], and name each [`doubt`] in the status.
 //! * [`connection`]: combines these into the [`claim`] of each request on one connection.
@@ -30,6 +31,7 @@ pub mod absences;
 pub mod attribution;
 pub mod claim;
 pub mod connection;
+pub mod destinations;
 pub mod disproved_sources;
 pub mod doubt;
 pub mod dropped_groups;

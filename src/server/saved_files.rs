@@ -49,13 +49,15 @@ pub fn start(
         list.restore(earlier);
     }
     if let Some(saved) = read(&of_groups, "the senders' groups", Saved::parse, log) {
+        values.on_destinations(&saved.destinations);
         *values.all.lock_blocking() = Values::restored(saved, clock.now());
     }
     let losses = move || {
         Some(list.all()).filter(|it| !it.is_empty() || list.changes() > 0).map(|it| encode(&it))
     };
     let groups = move || {
-        let saved = values.all.lock_blocking().save(clock.now());
+        let mut saved = values.all.lock_blocking().save(clock.now());
+        saved.destinations = values.destinations.load().all();
         (!saved.is_empty()).then(|| saved.encode())
     };
     Ok(vec![

@@ -12,10 +12,12 @@ use std::net::IpAddr;
 
 use crate::base::time::Millis;
 use crate::election::source::GroupName;
+use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::core_lock::CoreLock;
 use crate::runtime::snapshots::Snapshots;
 use crate::sender::attribution::{Attribution, Sender, SenderContext};
 use crate::sender::connection::{BodyValues, Connection};
+use crate::sender::destinations::{First, FirstDestinations};
 use crate::sender::facts::Values;
 use crate::sender::group_values::{Client, ForeignTargets, Found, GroupValues, Origin};
 use crate::sender::replica_values::ReplicaValues;
@@ -29,6 +31,8 @@ const PERIOD: Millis = Millis(10_000);
 #[derive(Debug, Default)]
 pub struct SharedValues {
     pub all: CoreLock<Values>,
+    /// Apart from `all`, because a head is identified without waiting for a lock.
+    pub destinations: CopyOnWrite<FirstDestinations>,
     replicas: Snapshots<GroupName, ValuesOfGroup>,
     clients: Snapshots<ClientKey, Client>,
     /// By tenant.
@@ -95,6 +99,24 @@ impl SharedValues {
             disproved,
             is_unattributed: of_labels.is_some_and(|it| it.1),
         })
+    }
+
+    /// Takes in the first values of another node, or of the last process.
+    pub fn on_destinations(&self, firsts: &[First]) {
+        if firsts.iter().any(|it| self.destinations.load().is_news(it)) {
+            self.destinations.update(|all| firsts.iter().for_each(|it| all.add(*it)));
+        }
+    }
+
+    /// Records a sender's value unless another is known. A clock that is behind must not replace that.
+    pub fn on_own_destination(&self, first: First) {
+        if self.destinations.load().is_vacant(&first) {
+            self.destinations.update(|all| {
+                if all.is_vacant(&first) {
+                    all.add(first);
+                }
+            });
+        }
     }
 
     fn attribution(

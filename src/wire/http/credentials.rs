@@ -62,9 +62,26 @@ impl CredentialReader {
         }
     }
 
+    /// Returns the fingerprint of the last head's [`forwarded_user`].
+    pub fn user(&self) -> Option<u64> {
+        match self.fingerprints[0] {
+            Fingerprint::User(user) => Some(user),
+            Fingerprint::Absent | Fingerprint::Token(_) => None,
+        }
+    }
+
     /// The fingerprints of the last head.
     pub fn fingerprints(&self) -> &Fingerprints {
         &self.fingerprints
+    }
+}
+
+/// Returns the basic auth user that a request passes on.
+pub fn forwarded_user(head: &Head<'_>) -> Option<Vec<u8>> {
+    let header = head.headers.iter().find(|it| it.name.eq_ignore_ascii_case("authorization"));
+    match Owner::of(header.filter(|_| !head.has_own_login)?.value) {
+        Owner::User(name) => Some(name),
+        Owner::Token(_) => None,
     }
 }
 

@@ -12,6 +12,7 @@ pub mod answer;
 pub mod body;
 pub mod credentials;
 pub mod date;
+pub mod destination;
 pub mod form;
 pub mod forward_proxy;
 pub mod forwarded;

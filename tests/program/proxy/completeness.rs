@@ -395,9 +395,13 @@ fn a_source_that_gets_429_is_not_said_to_get_5xx() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
-fn senders_to_two_databases_or_workspaces_are_not_merged_unseen() {
+fn senders_of_one_group_with_two_urls_are_not_merged_unseen() {
     for (urls, sources, part) in [
-        (["/write?db=a&", "/write?db=b&"], ["a", "b"], "replicas 'a' and 'b' differ in 'db'"),
+        (
+            ["/write?highlander_group=g&db=a&", "/write?highlander_group=g&db=b&"],
+            ["a", "b"],
+            "replicas 'a' and 'b' differ in 'db'",
+        ),
         (["/ws-1/write?", "/ws-2/write?"], ["a", "b"], "differ in the path"),
         (["/write?key=geheim&", "/write?key=other&"], ["a", "a"], "replica 'a' differ in 'key'"),
     ] {
@@ -422,7 +426,7 @@ fn senders_to_two_databases_or_workspaces_are_not_merged_unseen() {
         });
         assert!(
             !status.to_string().contains("geheim")
-                && status["verdict"]["text"] == "the replicas are writing to different URLs",
+                && status["verdict"]["text"].to_string().contains("are writing to different URLs"),
             "{status:#}"
         );
     }

@@ -105,7 +105,7 @@ fn users_and_tokens_are_tenants_on_request_and_no_secret_is_shown() {
         Sender::with(5, "Authorization: Bearer hush-5"),
         Sender::with(6, "X-Api-Key: hush-6"),
     ];
-    assert_eq!(push_once(&senders, |_| {}).0, [1], "replicas with credentials of their own");
+    assert_eq!(push_once(&senders, |_| {}).0, [1, 2], "only the other user");
     let folder = Folder::new();
     let state = folder.path().join("state");
     let (stored, shown) = push_once(&senders, |cli| {
@@ -118,6 +118,85 @@ fn users_and_tokens_are_tenants_on_request_and_no_secret_is_shown() {
     for secret in ["hush", &BASE64_STANDARD.encode("team2:hush")] {
         assert!(!shown.contains(secret) && !state.contains(secret), "{shown}{state}");
     }
+}
+
+/// Returns two senders of each of two teams.
+fn teams(sender: impl Fn(u8, &str) -> Sender) -> [Sender; 4] {
+    [(1, "red"), (2, "blue"), (3, "red"), (4, "blue")].map(|(number, team)| sender(number, team))
+}
+
+fn user(number: u8, team: &str) -> Sender {
+    Sender::with(number, &basic(&format!("{team}:password-{number}")))
+}
+
+#[test]
+fn another_user_database_or_workspace_makes_a_group_if_it_reaches_the_storage() {
+    let database = |number, team: &str| Sender::at(number, &format!("/w?db={team}"));
+    let workspace = |number, team: &str| Sender::at(number, &format!("/workspaces/{team}/write"));
+    let own_login: fn(&mut Cli) =
+        |cli| (cli.remote_user, cli.remote_password) = (Some("me".into()), "hush".parse().ok());
+    let own_database: fn(&mut Cli) = |cli| cli.remote.iter_mut().for_each(|it| *it += "?db=all");
+    let own_path: fn(&mut Cli) = |cli| cli.remote.iter_mut().for_each(|it| *it += "/write");
+    for (senders, group, replace) in [
+        (teams(user), "user=blue", own_login),
+        (teams(database), "db=blue", own_database),
+        (teams(workspace), "workspace=blue", own_path),
+    ] {
+        let (values, shown) = push_once(&senders, |_| {});
+        assert_eq!(values, [1, 2], "{group}");
+        assert!(
+            shown.contains(&format!("group=\"{group}\"")) && !shown.contains("=red"),
+            "{shown}"
+        );
+        assert_eq!(push_once(&senders, replace).0, [1], "{group}");
+    }
+}
+
+#[test]
+fn a_named_group_tokens_and_checked_logins_separate_nobody() {
+    let named = |number, team: &str| Sender {
+        target: "/w?highlander_group=g".into(),
+        ..user(number, team)
+    };
+    let token = |number, team: &str| Sender::with(number, &format!("Authorization: Bearer {team}"));
+    assert_eq!([teams(named), teams(token)].map(|it| push_once(&it, |_| {}).0), [[1], [1]]);
+    let hash = bcrypt::hash("hush", 4).expect("a hash");
+    let web = temp_file(&format!("basic_auth_users: {{red: '{hash}', blue: '{hash}'}}"));
+    let checked = teams(|number, team| Sender::with(number, &basic(&format!("{team}:hush"))));
+    assert_eq!(push_once(&checked, |cli| cli.web_config = web.to_str().map(Into::into)).0, [1]);
+}
+
+fn groups(proxy: &Proxy) -> Vec<String> {
+    proxy.running.admin_state.groups.all().keys().map(|it| it.labels().1).collect()
+}
+
+#[test]
+fn the_first_user_keeps_the_default_group_after_a_restart() {
+    let (endpoint, folder) = (Endpoint::storage(), Folder::new());
+    for (team, expected) in [("red", ""), ("blue", "user=blue")] {
+        let proxy = Proxy::with("epoll", endpoint.address, |cli| {
+            cli.hold_dir = folder.path().to_str().map(Into::into);
+        });
+        until("it is taken", || proxy.connect().ask(&user(1, team).request()).status == 204);
+        assert!(groups(&proxy).contains(&expected.to_owned()), "{team}");
+        proxy.running.stop();
+    }
+}
+
+#[test]
+fn nodes_that_have_seen_different_users_first_agree_on_the_earliest() {
+    let (endpoint, ports) = (Endpoint::storage(), ports(2));
+    let nodes = [0, 1].map(|place| Proxy::with("epoll", endpoint.address, node(&ports, place)));
+    assert_eq!(ask(&nodes[0], &user(1, "red").request()).status, 204);
+    let mut blue = nodes[1].connect();
+    until("the second team moves, on the connection that it has", || {
+        if blue.ask(&user(2, "blue").request()).status == 503 {
+            blue = nodes[1].connect();
+        }
+        groups(&nodes[1]).contains(&"user=blue".to_owned())
+    });
+    assert_eq!(ask(&nodes[1], &user(3, "red").request()).status, 204);
+    assert!(nodes.iter().all(|it| !groups(it).contains(&"user=red".to_owned())));
 }
 
 #[test]
@@ -183,25 +262,25 @@ fn remarks(proxy: &Proxy) -> Vec<String> {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
-fn a_standby_with_other_credentials_is_named_unless_it_is_known_to_be_a_replica() {
+fn a_standby_with_another_token_is_named_unless_it_is_known_to_be_a_replica() {
     let endpoint = Endpoint::storage();
-    let pair = |target: &str, logins: [&str; 2]| {
+    let pair = |target: &str, tokens: [&str; 2]| {
         [1, 2].map(|number: u8| Sender {
-            line: basic(logins[usize::from(number) - 1]),
+            line: format!("Authorization: Bearer {}", tokens[usize::from(number) - 1]),
             ..Sender::at(number, target)
         })
     };
-    let users = ["team1:hush", "team2:hush"];
+    let tokens = ["one", "other"];
     let own_login = |cli: &mut Cli| {
         cli.remote_user = Some("ours".into());
         cli.remote_password = "made-up".parse().ok();
     };
     // The pair that is named comes last, so that the others have had at least as long.
     let scenes = [
-        (with_admin(&endpoint), pair("/w?highlander_group=g", users)),
-        (with_admin(&endpoint), pair("/w", ["team1:old", "team1:new"])),
-        (with_admin_and(&endpoint, own_login), pair("/w", users)),
-        (with_admin(&endpoint), pair("/w", users)),
+        (with_admin(&endpoint), pair("/w?highlander_group=g", tokens)),
+        (with_admin(&endpoint), pair("/w", ["one", "one"])),
+        (with_admin_and(&endpoint, own_login), pair("/w", tokens)),
+        (with_admin(&endpoint), pair("/w", tokens)),
     ];
     let mut clients = scenes.each_ref().map(|(proxy, _)| [proxy.connect(), proxy.connect()]);
     let [silent @ .., (named, _)] = &scenes;
