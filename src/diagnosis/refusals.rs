@@ -143,12 +143,12 @@ fn remedy(refusal: Refusal, health: Option<EndpointHealth>) -> Option<&'static s
                 "This ends when the leading node has caught up. Prometheus keeps its data meanwhile."
             }
         }),
+        Refusal::ProxyHeader(_) => Some("Check the PROXY protocol settings of the load balancer."),
         // These refusals end by themselves.
         Refusal::PromotionChanged | Refusal::PromotionReserved | Refusal::ShuttingDown => None,
         // These refusals are not 503s.
         Refusal::Head(_)
         | Refusal::EndpointTakesVersion1
-        | Refusal::ProxyHeader(_)
         | Refusal::Body(_)
         | Refusal::BodyTooLarge
         | Refusal::Unauthorized

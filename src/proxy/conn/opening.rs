@@ -1,8 +1,4 @@
 //! Connection setup: a trusted proxy's PROXY header, then the TLS handshake.
-//!
-//! # Limits
-//!
-//! A malformed PROXY header gets 400, although it comes from a trusted proxy.
 
 use crate::base::limits::HEAD_DEADLINE;
 use crate::proxy::conn::{NextStep, RequestError, SourceConn};

@@ -126,7 +126,8 @@ impl Refusal {
     pub fn status(&self) -> (u16, &'static str) {
         match self {
             Refusal::Head(error) => head_refusal(*error),
-            Refusal::ProxyHeader(error) => (400, proxy_header_text(*error)),
+            // The balancer is at fault, and the sender behind it must keep its data.
+            Refusal::ProxyHeader(error) => (503, proxy_header_text(*error)),
             Refusal::Body(error) => (400, chunk_text(*error)),
             // Not 408: a Prometheus drops a request that gets a 4xx.
             Refusal::HeadTimedOut => (503, "the request's headers took too long to arrive"),

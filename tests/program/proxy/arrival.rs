@@ -171,7 +171,7 @@ fn a_malformed_header_of_a_trusted_proxy_is_refused_closed_and_counted() {
         for header in headers {
             let mut client = connect_from(BALANCER, proxy.address);
             client.send(header);
-            assert_eq!(client.answer().status, 400, "{header:?}");
+            assert_eq!(client.answer().status, 503, "{header:?}");
             client.assert_closed();
         }
         // A header may come once: a second one is a malformed request.
@@ -179,7 +179,7 @@ fn a_malformed_header_of_a_trusted_proxy_is_refused_closed_and_counted() {
         client.send(&line("192.0.2.7", 1).repeat(2));
         assert_eq!(client.answer().status, 400);
         assert_eq!(proxy.count(Counter::ProxyHeadersMalformed), 3);
-        assert_eq!(proxy.count(Counter::Malformed), 4);
+        assert_eq!(proxy.count(Counter::Malformed), 1);
     });
 }
 
