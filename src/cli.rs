@@ -132,8 +132,8 @@ pub struct Cli {
     #[argh(option, arg_name = "name")]
     pub tenant_headers: Vec<String>,
 
-    /// external label that only tells replicas apart, such as prometheus_replica: it names the
-    /// source, and is removed from all series; repeatable (default none)
+    /// external label that only tells replicas apart: it names the source, and is removed from all
+    /// series; repeatable, or none (default prometheus_replica,__replica__)
     #[argh(option, arg_name = "name")]
     pub replica_labels: Vec<String>,
 

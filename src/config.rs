@@ -40,7 +40,7 @@ use crate::base::limits::{
 };
 use crate::base::text::{plain, shortened};
 use crate::base::time::Millis;
-use crate::base::word::normalize_keyword;
+use crate::base::word::{normalize_keyword, split_list};
 use crate::cli::Cli;
 use crate::election::expiry::Expiry;
 use crate::election::source::MergeMode;
@@ -179,6 +179,7 @@ impl Config {
         if let Some(file) = &file {
             file.fill(&mut cli, &mut faults);
         }
+        let has_replica_labels = !cli.replica_labels.is_empty();
         clear_defaults(&mut cli);
         let cli = &cli;
         let source_rules =
@@ -288,6 +289,9 @@ impl Config {
             warnings: Vec::new(),
             odd_settings: Vec::new(),
         };
+        if !has_replica_labels {
+            sources::use_default_replica_labels(&mut config.recognition, &config.endpoints);
+        }
         if config.body_bytes_max > LARGE_BODIES_BYTES_MAX {
             let max = LARGE_BODIES_BYTES_MAX >> 20;
             faults.add("--max-body", format_args!("is more than the {max}MiB for all bodies"));
@@ -336,7 +340,6 @@ impl Config {
 
     /// Returns what the status needs to offer a `repair` command.
     pub fn repair_settings(&self) -> RepairSettings {
-        let IdentityConfig { replica_labels, group_labels, .. } = &self.recognition;
         let remote = self.endpoints.first().filter(|it| !it.is_trial && !it.url.contains("***"));
         let with_login = self.endpoints.iter().filter(|it| {
             it.has_password() || it.tls.iter().any(|tls| tls.pems().iter().any(Option::is_some))
@@ -347,11 +350,8 @@ impl Config {
             endpoints: self.endpoints.iter().map(|it| it.name.clone()).collect(),
             remote: remote
                 .map(|it| (it.url.clone(), matches!(it.mount.path, EndpointPath::Prefix(_)))),
-            replica_labels: replica_labels
-                .names()
-                .map(|it| String::from_utf8_lossy(it).into())
-                .collect(),
-            group_labels: group_labels.names().to_vec(),
+            replica_labels: self.recognition.listed_replica_labels(),
+            group_labels: self.recognition.group_labels.names().to_vec(),
             tenant_headers: self.recognition.tenant_headers.clone(),
             with_login: with_login.map(|it| it.name.clone()).collect(),
             ca_file: ca_file.map(|it| it.display().to_string()),
@@ -403,6 +403,7 @@ fn clear_defaults(cli: &mut Cli) {
     ] {
         list.retain(|text| normalize_keyword(text) != "none");
     }
+    cli.replica_labels.retain(|text| split_list(text).next().is_some());
 }
 
 fn listen(texts: &[String], faults: &mut Faults) -> Vec<SocketAddr> {

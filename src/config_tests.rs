@@ -397,7 +397,8 @@ fn the_files_for_an_etcd_are_judged_as_those_for_an_endpoint() {
 fn nobody_is_believed_about_others_unless_it_is_said_and_everybody_about_his_weight() {
     use crate::sender::identity::{IdentityMode, WeightPolicy};
     let config = Config::from_cli(&Cli::default()).expect("the defaults are good");
-    assert_eq!(config.recognition, IdentityConfig::default());
+    assert_eq!(config.recognition.identity, IdentityMode::Auto);
+    assert_eq!(config.recognition.weight_policy, WeightPolicy::FromSource);
     assert!(config.recognition.trusted_proxies.is_empty());
     let cli = Cli {
         source_identity: some("user"),
@@ -411,6 +412,58 @@ fn nobody_is_believed_about_others_unless_it_is_said_and_everybody_about_his_wei
     let trusted = ["10.1.2.3", "::ffff:10.1.2.3", "::1", "11.0.0.0"];
     let trusted = trusted.map(|ip| recognition.trusts(ip.parse().expect("an address")));
     assert_eq!(trusted, [true, true, true, false]);
+}
+
+/// Returns the replica labels that result from these flags and this file, which must be warned of nothing.
+fn replica_labels(flags: &[&str], file: &str) -> Vec<String> {
+    let folder = tempfile::tempdir().expect("a new folder");
+    let path = folder.path().join("highlander.yml");
+    std::fs::write(&path, format!("remote_write:\n- url: http://a/w\n{file}\n"))
+        .expect("a new file");
+    let args = Vec::from_iter(flags.iter().map(|it| (*it).to_owned()));
+    let config = Some(path.display().to_string());
+    let cli = Cli { config, ..Cli::parse(&args).expect("known flags") };
+    let config = Config::checked(&cli).expect("all of it is good");
+    assert_eq!(config.warnings, Vec::<String>::new());
+    let names = config.recognition.replica_labels.names();
+    names.map(|it| String::from_utf8_lossy(it).into_owned()).collect()
+}
+
+#[test]
+fn two_replica_labels_are_the_default_and_an_empty_list_turns_them_off() {
+    assert_eq!(replica_labels(&[], ""), ["prometheus_replica", "__replica__"]);
+    assert_eq!(replica_labels(&[], "replica_labels: [pod]"), ["pod"]);
+    assert_eq!(replica_labels(&["--replica-labels", "pod"], "replica_labels: []"), ["pod"]);
+    for file in ["replica_labels: []", "replica_labels: none", "replica_labels: ''"] {
+        assert_eq!(replica_labels(&[], file), Vec::<String>::new(), "{file}");
+    }
+    for flag in ["--replica-labels=", "--replica-labels=none"] {
+        assert_eq!(
+            replica_labels(&[flag], "replica_labels: [pod]"),
+            Vec::<String>::new(),
+            "{flag}"
+        );
+    }
+}
+
+#[test]
+fn a_label_that_other_settings_need_is_no_default_replica_label() {
+    assert_eq!(replica_labels(&["--group-labels", "__replica__"], ""), ["prometheus_replica"]);
+    let with = |rules| replica_labels(&[], &format!("  write_relabel_configs: [{rules}]"));
+    let picks = "{source_labels: [prometheus_replica], regex: a, action: keep}";
+    assert_eq!(with(picks), ["__replica__"]);
+    let drops = "{regex: prometheus_replica, action: labeldrop}";
+    assert_eq!(with(drops), ["prometheus_replica", "__replica__"]);
+}
+
+#[test]
+fn a_repair_is_offered_only_the_replica_labels_that_were_listed() {
+    let offered = |replica_labels| {
+        let config = Config::from_cli(&Cli { replica_labels, ..Cli::default() });
+        config.expect("all of it is good").repair_settings().replica_labels
+    };
+    assert_eq!(offered(Vec::new()), Vec::<String>::new());
+    assert_eq!(offered(vec!["pod".into()]), ["pod"]);
 }
 
 #[test]
@@ -432,7 +485,11 @@ fn headers_that_name_tenants_are_read_unless_they_could_not_or_should_not() {
     use crate::wire::http::tenant::TenantHeaders;
     let of = |names: &[&str]| {
         let tenant_headers = names.iter().map(|name| (*name).to_owned()).collect();
-        let config = Config::from_cli(&Cli { tenant_headers, ..Cli::default() });
+        let config = Config::from_cli(&Cli {
+            tenant_headers,
+            replica_labels: vec!["none".into()],
+            ..Cli::default()
+        });
         config.map(|config| config.recognition.tenant_headers)
     };
     assert_eq!(of(&["none"]), Ok(TenantHeaders::default()));

@@ -39,8 +39,8 @@ macro_rules! comparing_command {
             #[argh(switch)]
             pub endpoint_credentials: bool,
 
-            /// external labels that Highlander removes, separated by commas (default: those of --config, or
-            /// else those that the stored up lacks)
+            /// external labels that Highlander removes, separated by commas (default: those that --config lists,
+            /// or else those that the stored up lacks)
             #[argh(option, arg_name = "names")]
             pub replica_labels: Vec<String>,
 

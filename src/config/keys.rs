@@ -20,11 +20,13 @@ pub enum KeyTarget {
     Commas(fn(&mut Cli) -> &mut Vec<String>),
     /// One value, or a list.
     List(fn(&mut Cli) -> &mut Vec<String>),
+    /// Like `List`, for a flag whose default is not empty. An empty list stands for `none`.
+    ListOrNone(fn(&mut Cli) -> &mut Vec<String>),
     /// `true` or `false`.
     Switch(fn(&mut Cli) -> &mut Option<bool>),
 }
 
-use KeyTarget::{Commas, List, Path, Switch, Text};
+use KeyTarget::{Commas, List, ListOrNone, Path, Switch, Text};
 
 /// The configuration file's keys and the `Cli` fields that they set: one for each flag that makes
 /// sense in a file.
@@ -51,7 +53,7 @@ pub const KEYS: &[(&str, KeyTarget)] = &[
     ("instance_id", Text(|cli| &mut cli.instance_id)),
     ("source_identity", Text(|cli| &mut cli.source_identity)),
     ("trusted_proxies", List(|cli| &mut cli.trusted_proxies)),
-    ("replica_labels", List(|cli| &mut cli.replica_labels)),
+    ("replica_labels", ListOrNone(|cli| &mut cli.replica_labels)),
     ("group_labels", List(|cli| &mut cli.group_labels)),
     ("tenant_headers", List(|cli| &mut cli.tenant_headers)),
     ("trust_weight", Text(|cli| &mut cli.trust_weight)),
@@ -164,7 +166,9 @@ fn is_given(cli: &mut Cli, slot: &KeyTarget) -> bool {
     match slot {
         KeyTarget::Text(field) | KeyTarget::Path(field) => field(cli).is_some(),
         KeyTarget::Secret(field) => field(cli).is_some(),
-        KeyTarget::Commas(field) | KeyTarget::List(field) => !field(cli).is_empty(),
+        KeyTarget::Commas(field) | KeyTarget::List(field) | KeyTarget::ListOrNone(field) => {
+            !field(cli).is_empty()
+        }
         KeyTarget::Switch(field) => field(cli).is_some(),
     }
 }
@@ -172,7 +176,7 @@ fn is_given(cli: &mut Cli, slot: &KeyTarget) -> bool {
 /// Returns the list index and the line number of each value of a key, for error messages.
 fn lines(slot: &KeyTarget, line: usize, node: &YamlNode) -> Vec<(usize, usize)> {
     let lines: Vec<(usize, usize)> = match (slot, &node.value) {
-        (KeyTarget::List(_), YamlValue::List(items)) => {
+        (KeyTarget::List(_) | KeyTarget::ListOrNone(_), YamlValue::List(items)) => {
             // A list item may hold several values, and each value needs a line number for errors.
             let values = items.iter().enumerate().flat_map(|(index, item)| {
                 let count = text_of(item).map_or(0, |text| values(text).len());
@@ -206,7 +210,11 @@ fn put(
         }
         KeyTarget::Secret(field) => *field(cli) = text(node, flag, faults).map(Secret),
         KeyTarget::Commas(field) => *field(cli) = texts(node, flag, faults),
-        KeyTarget::List(field) => {
+        KeyTarget::ListOrNone(field) if matches!(&node.value, YamlValue::List(it) if it.is_empty()) =>
+        {
+            *field(cli) = vec!["none".to_owned()];
+        }
+        KeyTarget::List(field) | KeyTarget::ListOrNone(field) => {
             let texts = texts(node, flag, faults);
             *field(cli) = texts.iter().flat_map(|text| values(text)).collect();
         }

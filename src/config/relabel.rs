@@ -69,11 +69,7 @@ pub fn check_replica_labels(
         let is_gone = |name: &&String| {
             replica_labels.contains(name) && !rules[..index].iter().any(|it| it.may_set(name))
         };
-        let is_named = |name: &&String| match rule.action {
-            Action::LabelDrop | Action::LabelMap => rule.regex.is_only(name),
-            Action::KeepEqual | Action::DropEqual if rule.target_label == **name => true,
-            _ => rule.source_labels.contains(name),
-        };
+        let is_named = |name: &&String| names_label(rule, name);
         let Some(label) = replica_labels.iter().filter(is_named).find(is_gone) else { continue };
         let sees_nothing = rule.source_labels.iter().all(|it| is_gone(&it));
         let input = rule.separator.repeat(rule.source_labels.len().saturating_sub(1));
@@ -101,6 +97,20 @@ pub fn check_replica_labels(
     }
     removed.into_iter().rev().for_each(|index| _ = rules.remove(index));
     warnings
+}
+
+/// Returns whether the rules would give another result if the sender's label `name` were removed first.
+pub fn needs_label(rules: &[Rule], name: &str) -> bool {
+    let first = rules.iter().find(|it| names_label(it, name) || it.may_set(name));
+    first.is_some_and(|it| names_label(it, name) && it.action != Action::LabelDrop)
+}
+
+fn names_label(rule: &Rule, name: &str) -> bool {
+    match rule.action {
+        Action::LabelDrop | Action::LabelMap => rule.regex.is_only(name),
+        Action::KeepEqual | Action::DropEqual if rule.target_label == name => true,
+        _ => rule.source_labels.iter().any(|it| it == name),
+    }
 }
 
 fn rule(section: &Section<'_>, faults: &mut Faults) -> Option<Rule> {

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use super::endpoint::EndpointSetting;
 use super::faults::Faults;
 use super::headers::why_not_tenant_header;
+use super::relabel::needs_label;
 use super::section::Section;
 use super::yaml::YamlNode;
 use crate::base::amount::whole_number;
@@ -22,6 +24,9 @@ use crate::wire::remote_write::replica_labels::ReplicaLabels;
 
 /// The key of a source rule that selects the sources to which the rule applies.
 const MATCH: &str = "match";
+
+/// The prometheus-operator sets the first. The HA trackers of Mimir, Cortex and Amazon read the second.
+const DEFAULT_REPLICA_LABELS: [&str; 2] = ["prometheus_replica", "__replica__"];
 
 /// Reads the flags, and adds the rules of the file.
 pub fn identity_config(
@@ -53,8 +58,23 @@ pub fn identity_config(
             &cli.replica_labels,
             faults,
         ))),
+        has_default_replica_labels: false,
         group_labels: group_labels(cli, faults),
     }
+}
+
+/// Sets the replica labels of a configuration that lists none. A label that names groups, or that a
+/// relabelling rule reads, is left out: the operator has a use for it.
+pub fn use_default_replica_labels(config: &mut IdentityConfig, endpoints: &[EndpointSetting]) {
+    let is_in_use = |name: &String| {
+        config.group_labels.names().contains(name)
+            || endpoints.iter().any(|it| needs_label(&it.relabel_rules, name))
+    };
+    let mut names = DEFAULT_REPLICA_LABELS.map(str::to_owned).to_vec();
+    names.retain(|it| !is_in_use(it));
+    config.tenant_headers = config.tenant_headers.clone().with_replica_labels(&names);
+    config.replica_labels = Arc::new(ReplicaLabels::new(&names));
+    config.has_default_replica_labels = true;
 }
 
 fn group_labels(cli: &Cli, faults: &mut Faults) -> GroupLabelNames {

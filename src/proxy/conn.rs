@@ -255,6 +255,9 @@ impl SourceConn {
                 self.receive_journal_copies(&request, body).await
             }
             None if request.is_passing => self.forward_non_remote_write(&request, body).await,
+            Some(_) if has_labels && self.needs_no_search(&request, &body) => {
+                self.follow_route(&request, body).await
+            }
             Some(protocol) if has_labels && request.body_use == BodyUse::Keep => {
                 // Boxed to keep the future of the common case small.
                 Box::pin(self.follow_route_by_replica(&request, body, protocol)).await
@@ -453,6 +456,7 @@ impl SourceConn {
             form,
             is_likely_relayed: matches!(likely_route, RouteDecision::Relay(_))
                 && (config.identity_config.replica_labels.is_empty()
+                    || self.resolver.sender().is_unlabelled(self.core.cached_now())
                     || self.resolver.leaves_labels_to_leader()),
             announcement,
             intent,

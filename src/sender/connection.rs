@@ -18,6 +18,7 @@ use crate::sender::attribution::{Attribution, ClientKind, Pooling, Sender, Sende
 use crate::sender::claim::{Claim, Hop};
 use crate::sender::group_values::Origin;
 use crate::sender::identity::{IdentityConfig, SenderInfo, SourceIdentity};
+use crate::sender::label_search::LabelSearch;
 use crate::wire::http::head::{Head, Parameters};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::{forwarded, odd_parameter, user_agent};
@@ -57,6 +58,7 @@ pub struct Connection {
     sender_value: Option<ReplicaValue>,
     replica_of_up: Option<ReplicaValue>,
     labels: LabelsRead,
+    search: LabelSearch,
 }
 
 /// The user whose password was right, and the name in the verified client certificate.
@@ -174,6 +176,7 @@ impl Connection {
             sender_value: None,
             replica_of_up: None,
             labels: LabelsRead::Never,
+            search: LabelSearch::NotBegun,
         }
     }
 
@@ -448,6 +451,10 @@ impl Connection {
             LabelsRead::Uniform { first, .. } => LabelsRead::Uniform { first, last: now },
             LabelsRead::Never => LabelsRead::Uniform { first: now, last: now },
         };
+        match replicas.iter().all(|it| it.value.is_empty()) {
+            true => self.search.on_unlabelled(now),
+            false => self.search = LabelSearch::Found,
+        }
         self.replica.take_if(|_| found.was_misnamed);
         let is_next_sender =
             !found.was_misnamed && self.sender_value.as_ref().is_some_and(|it| Some(it) != sender);
@@ -566,6 +573,14 @@ impl Connection {
             && self.sender_value.is_some()
             && last.since(first) >= RELAYED_READ_FOR
             && now.since(last) < RELAYED_READ_EVERY
+    }
+
+    /// Returns whether the next body needs no [full search](LabelSearch) for replica labels.
+    pub fn is_unlabelled(&self, now: Millis) -> bool {
+        self.rules.has_default_replica_labels
+            && !self.is_grouped_by_labels()
+            && self.replica == Some(Sender::ByHead)
+            && !self.search.is_due(now)
     }
 
     fn is_trusted_proxy(&self) -> bool {

@@ -40,6 +40,8 @@ pub struct IdentityConfig {
     pub tenant_headers: TenantHeaders,
     /// Labels that only distinguish replicas, `--replica-labels`.
     pub replica_labels: Arc<ReplicaLabels>,
+    /// The operator has listed no replica labels, so it may well be that no sender has one.
+    pub has_default_replica_labels: bool,
     /// Labels that name the group of a sender that has none, `--group-labels`.
     pub group_labels: GroupLabelNames,
 }
@@ -62,6 +64,13 @@ impl IdentityConfig {
     /// Returns whether a sender is known only once its body has been read.
     pub fn reads_labels(&self) -> bool {
         !self.replica_labels.is_empty() || !self.group_labels.is_empty()
+    }
+
+    /// Returns the replica labels that the operator has listed. Without any, `verify` and `repair` learn
+    /// from the storage which labels are removed, also by others on the way.
+    pub fn listed_replica_labels(&self) -> Vec<String> {
+        let listed = self.replica_labels.names().filter(|_| !self.has_default_replica_labels);
+        listed.map(|it| String::from_utf8_lossy(it).into_owned()).collect()
     }
 
     /// Returns whether the proxy at `ip` is trusted to report its clients' addresses.

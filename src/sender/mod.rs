@@ -7,6 +7,7 @@
 //! * [`group_values`], [`replica_values`]: tell a sender's external labels from its targets' own.
 //!   Both count targets in a [`target_sample`], and name each [`doubt`] in the status.
 //! * [`connection`]: combines these into the [`claim`] of each request on one connection.
+//!   Its [`label_search`] spares senders without replica labels the decoding.
 //! * [`seating`]: the seat of a source. [`silent_seats`](crate::ledger::reports::silent_seats) ends
 //!   seats, and [`shard_series`](crate::ledger::shard_series) gives labels back.
 //! * [`facts`]: the conclusions that a restart and the other nodes inherit. Among them are the
@@ -39,6 +40,7 @@ pub mod facts;
 pub mod group_values;
 pub mod identity;
 pub mod io;
+pub mod label_search;
 pub mod replica_values;
 pub mod seating;
 pub mod target_sample;

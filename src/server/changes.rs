@@ -81,6 +81,7 @@ pub fn between(before: &Config, now: &Config) -> ConfigChanges {
         source_rules,
         tenant_headers: _,
         replica_labels,
+        has_default_replica_labels: _,
         group_labels,
     } = recognition;
     let free = [

@@ -82,10 +82,7 @@ impl Run {
         let peers: Vec<String> = (0..node_count).map(|_| local().to_string()).collect();
         let node = |(number, peer): (usize, &String)| {
             let (address, admin, remote) = (local(), local(), before_storage.address());
-            let mut line = format!(
-                "--listen {address} --admin {admin} --remote http://{remote} \
-                 --replica-labels {REPLICA_LABEL}"
-            );
+            let mut line = format!("--listen {address} --admin {admin} --remote http://{remote}");
             if node_count > 1 {
                 line += &format!(" --cluster-bind {peer} --cluster-connect {}", peers.join(","));
                 // The balancer closes idle connections, and a batch waits as long as the default expiry.

@@ -28,8 +28,7 @@ fn await_seats(stage: &Stage, count: usize) {
 
 #[test]
 fn of_two_shards_with_two_replicas_and_one_url_nothing_is_missing_whoever_dies_or_is_upgraded() {
-    let flags = ["--replica-labels", "prometheus_replica", "--health-expiry", "4s"];
-    let flags = [&flags[..], &["--health-expiry-max", "12s"]].concat();
+    let flags = ["--health-expiry", "4s", "--health-expiry-max", "12s"];
     let stage = Stage::set("operator", SERIES, Kind::OldVictoria, &flags).behind(Ingress::haproxy);
     let (one, two) = (&stage.target, Target::start(SERIES));
     let mut setups = [setup(1, "0-a"), setup(2, "1-a"), setup(3, "0-b"), setup(4, "1-b")];

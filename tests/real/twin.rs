@@ -98,10 +98,7 @@ fn samples(recorder: &Recorder, period: &Range<i64>) -> BTreeSet<(Labels, i64, u
 /// Starts a proxy with default flags for a pair with a replica label. Returns its admin address too.
 pub fn start_proxy(dir: &Path, storage: &Recorder) -> (Proxy, SocketAddr) {
     let [address, admin] = [(); 2].map(|()| SocketAddr::new(LOCAL, free_port()));
-    let line = format!(
-        "--listen {address} --admin {admin} --remote http://{} --replica-labels {REPLICA_LABEL}",
-        storage.address()
-    );
+    let line = format!("--listen {address} --admin {admin} --remote http://{}", storage.address());
     let (dir, args) = (dir.to_owned(), line.split(' ').map(str::to_owned).collect());
     (Proxy::start_at(Place { dir, name: "node".into(), address, by: Vec::new(), args }), admin)
 }

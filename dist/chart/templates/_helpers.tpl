@@ -146,8 +146,8 @@ cluster_lease_password_file cluster_mode cluster_copies cluster_settle remote_wr
 {{- if include "highlander.adminSecret" . -}}
 {{- $_ := set $config "admin_web_config" "/etc/highlander-admin/web.yml" -}}
 {{- end -}}
-{{- if .Values.replicaLabels -}}
-{{- $_ := set $config "replica_labels" (join "," .Values.replicaLabels) -}}
+{{- if kindIs "slice" .Values.replicaLabels -}}
+{{- $_ := set $config "replica_labels" (join "," .Values.replicaLabels | default "none") -}}
 {{- end -}}
 {{- if .Values.groupLabels -}}
 {{- $_ := set $config "group_labels" (join "," .Values.groupLabels) -}}

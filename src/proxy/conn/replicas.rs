@@ -8,6 +8,7 @@
 //! standby's part for which there is no room.
 
 use crate::base::limits::SPLIT_ANSWER_BYTES_MAX;
+use crate::election::group_view::RouteDecision;
 use crate::incidents::assumptions::{Assumption, Ground};
 use crate::ledger::io::body_reader::{DecodedBody, Message};
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
@@ -45,6 +46,21 @@ struct ReplicaBody {
 }
 
 impl SourceConn {
+    /// Returns whether a body would be decoded only to search it for replica labels, and
+    /// [is unlikely to have any](crate::sender::label_search).
+    pub(super) fn needs_no_search(&self, request: &InboundRequest, body: &ReceivedBody) -> bool {
+        let is_undecoded = || match self.resolver.judge(request.payload()) {
+            RouteDecision::Forward => self.is_unread(request),
+            RouteDecision::AnswerOnly | RouteDecision::Relay(_) => true,
+            RouteDecision::Hold | RouteDecision::Elect | RouteDecision::Park => false,
+        };
+        let (labels, limit) =
+            (&request.config.identity_config.replica_labels, request.config.decoded_bytes_max);
+        self.resolver.sender().is_unlabelled(self.core.cached_now())
+            && is_undecoded()
+            && !labels.may_be_at_start(self.content(body), limit)
+    }
+
     /// Follows the route of a remote write request whose series may have replica labels.
     pub(super) async fn follow_route_by_replica(
         &mut self,

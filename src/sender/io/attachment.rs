@@ -146,14 +146,22 @@ impl Drop for Attachment {
 }
 
 /// Attributes a request without series, such as Prometheus' metadata, to the previous request's
-/// replica. Failing that, a live source of the group lends its name, and one with the request's
-/// name, address and weight comes first. A named sender gets no other name. Returns `None` if the group has none.
+/// replica, or else to the live source without replica labels that has its address and weight. Failing
+/// that, a live source of the group lends its name, and one with the request's name, address and weight
+/// comes first. A named sender gets no other name. Returns `None` if the group has none.
 pub fn find_source_of_metadata(connection: &mut Connection, groups: &GroupRegistry) -> Option<()> {
     if connection.on_metadata() {
         return Some(());
     }
     let own = connection.claim_of_head()?;
     let sources = groups.all().get(&own.group)?.sources();
+    let is_own = |it: &Arc<SourceState>| {
+        it.name == own.name && it.is_live() && it.certainty() == Some(Certainty::Certain)
+    };
+    if !own.is_named() && own.certainty == Certainty::Certain && sources.all.iter().any(is_own) {
+        connection.on_replica(Sender::ByHead);
+        return Some(());
+    }
     let named = sources.all.iter().filter(|it| {
         matches!(it.name, SourceName::Named(_))
             && it.is_live()

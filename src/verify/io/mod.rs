@@ -75,8 +75,7 @@ fn prepare(flags: &Verify, repair: Option<&Repair>) -> Result<(Job, RemoteServer
         // The writer must not apply them again.
         job.endpoint_rules = std::mem::take(&mut config.endpoints[0].relabel_rules);
         if job.replica_labels.is_empty() {
-            let names = config.recognition.replica_labels.names();
-            job.replica_labels = names.map(|it| String::from_utf8_lossy(it).into_owned()).collect();
+            job.replica_labels = config.recognition.listed_replica_labels();
         }
         let (endpoint, for_writes) =
             (&config.endpoints[0], share_tenant(flags, &config, &url, &mut access.headers)?);

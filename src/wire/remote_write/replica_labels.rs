@@ -16,10 +16,12 @@ use std::sync::Arc;
 
 use twox_hash::XxHash3_64;
 
+use super::encoding::Encoding;
 use super::error::BodyError;
 use super::labels::{Label, SERIES_LABELS, Symbols, each_reference_pair, pair, put_all_but_labels};
 use super::protobuf::{Fields, put_bytes, put_varint};
 use super::protocol::Protocol;
+use super::{snappy, zstd};
 
 /// Limit on the replicas in one request, far above what any real agent aggregates.
 const REPLICAS_MAX: usize = 256;
@@ -30,6 +32,10 @@ const TALLIES_MAX: usize = 4096;
 
 /// Limit on the `up` series that are listed for one value. Later requests show the other targets.
 pub(super) const UPS_MAX: usize = 1024;
+
+/// The start of a message holds the labels of its first series, or in version 2 their symbols. Those of a
+/// Kubernetes container take about 1 KiB.
+const START_BYTES: usize = 4096;
 
 /// Names of the labels that only tell replicas apart, `--replica-labels`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,6 +98,16 @@ impl ReplicaLabels {
 
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
+    }
+
+    /// Returns false if the start of a compressed body has the name of no replica label.
+    pub fn may_be_at_start(&self, body: &[u8], decoded_bytes_max: usize) -> bool {
+        let mut start = Vec::new();
+        match Encoding::of(body) {
+            Encoding::Snappy => _ = snappy::decode_prefix(body, START_BYTES, &mut start),
+            Encoding::Zstd => _ = zstd::decode_prefix(body, decoded_bytes_max, &mut start),
+        }
+        start.is_empty() || self.names().any(|name| memchr::memmem::find(&start, name).is_some())
     }
 
     /// Takes all replica labels out of a decoded request, and counts their values.
@@ -429,6 +445,7 @@ impl<'m> SeriesCopier<'m> {
 mod tests {
     use super::*;
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
+    use highlander::support::bodies::in_zstd;
     use highlander::support::reference::{self, Labels};
     use highlander::support::v2::RequestBuilder;
 
@@ -494,6 +511,22 @@ mod tests {
             assert_eq!(series(protocol, &found.message), series(protocol, &expected));
             assert!(protocol == Protocol::V2 || found.message == expected);
         }
+    }
+
+    #[test]
+    fn an_external_label_shows_at_the_start_of_a_body() {
+        let labels = labels(&["prometheus_replica", "__replica__"]);
+        let with: Series<'_> = &[("__name__", "up"), ("__replica__", "a"), ("job", "node")];
+        let without: Series<'_> = &[("__name__", "up"), ("job", "node"), ("replica", "a")];
+        for (protocol, count) in PROTOCOLS.into_iter().flat_map(|it| [(it, 1), (it, 2000)]) {
+            for (series, expected) in [(with, true), (without, false)] {
+                let message = message(protocol, &vec![series; count]);
+                for body in [snappy::encode(&message).expect("small"), in_zstd(&message, &[])] {
+                    assert_eq!(labels.may_be_at_start(&body, 1 << 20), expected, "{count}");
+                }
+            }
+        }
+        assert!(labels.may_be_at_start(&zstd::MAGIC, 1 << 20), "nothing could be decoded");
     }
 
     #[test]

@@ -84,6 +84,17 @@ fn with_its_defaults_the_chart_is_the_manifest() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
+fn an_empty_list_of_replica_labels_turns_them_off() {
+    for (list, expected) in [("[]", "none"), (r#"["pod", "zone"]"#, "pod,zone")] {
+        let value = format!("replicaLabels={list}");
+        let (is_good, text) = helm(&["template", "highlander", "--set-json", &value], &[]);
+        assert!(is_good, "{text}");
+        assert_eq!(configuration_of(&documents(&text))["replica_labels"], expected);
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Helm")]
 fn the_program_takes_the_configuration_of_all_values() {
     let cases: [(&str, &[&str]); 7] = [
         (

@@ -54,7 +54,6 @@ fn request(message: &[u8], name: &str) -> Vec<u8> {
 
 fn config(driver: &str, endpoint: &Endpoint) -> Config {
     Proxy::config(driver, endpoint.address, |cli| {
-        cli.replica_labels = vec!["prometheus_replica, __replica__".into()];
         cli.health_tick = Some("200ms".into());
         cli.health_expiry = Some("1s".into());
         cli.admin = Some("127.0.0.1:0".into());
@@ -97,6 +96,58 @@ fn a_pair_that_differs_in_its_replica_label_only_fails_over_without_a_sample_twi
         assert_eq!(times(&endpoint), of_one.chain(of_two).collect::<Vec<_>>());
         assert!(!has_label(&endpoint));
     });
+}
+
+#[test]
+fn an_empty_value_turns_the_default_labels_off() {
+    let endpoint = Endpoint::storage();
+    let config =
+        Proxy::config("epoll", endpoint.address, |cli| cli.replica_labels = vec!["".into()]);
+    let (proxy, request) = (Proxy::run(config), write(Protocol::V1, &["k8s-0"], long_ago_ms()));
+    assert_eq!(proxy.connect().ask(&request).status, 204);
+    assert!(has_label(&endpoint) && request.ends_with(&endpoint.got()[0].body));
+}
+
+#[test]
+fn a_sender_without_replica_labels_has_its_samples_and_metadata_forwarded_byte_for_byte() {
+    let endpoint = Endpoint::storage();
+    let proxy = Proxy::run(config("epoll", &endpoint));
+    let mut message = WriteRequestBuilder::new();
+    let sample = Sample { value: 1.0, timestamp_ms: long_ago_ms() };
+    message.push(&[("__name__", "up"), ("job", "a")], &[sample]);
+    // Field 3 is the metadata of a metric, here its name alone.
+    let messages = [message.finish(), b"\x1a\x04\x12\x02up".to_vec()];
+    let mut connections = [proxy.connect(), proxy.connect()];
+    for (index, (message, connection)) in messages.iter().zip(&mut connections).enumerate() {
+        assert_eq!(connection.ask(&request(message, "prometheus.WriteRequest")).status, 204);
+        assert_eq!(endpoint.got()[index].body, snappy::encode(message).expect("a small message"));
+    }
+    assert_eq!(status_of(&proxy)["groups"][0]["sources"].as_array().map(Vec::len), Some(1));
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "takes half a minute")]
+fn a_lone_sender_that_gets_a_replica_label_loses_it_from_its_first_request() {
+    let endpoint = Endpoint::storage();
+    let proxy = Proxy::run(Proxy::config("epoll", endpoint.address, |cli| {
+        cli.hold_window = Some("1s".into());
+    }));
+    let mut connection = proxy.connect();
+    let mut push = |labels: &[(&str, &str)]| {
+        let mut message = WriteRequestBuilder::new();
+        message.push(labels, &[Sample { value: 1.0, timestamp_ms: now_ms() }]);
+        let request = request(&message.finish(), "prometheus.WriteRequest");
+        let (path, rest) = request.split_at("POST /api/v1/write".len());
+        assert_eq!(connection.ask(&[path, b"?highlander_source=a", rest].concat()).status, 204);
+    };
+    // Until its bodies are no longer searched in full.
+    for _ in 0..33 {
+        push(&[("__name__", "up"), ("job", "a")]);
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    push(&[("__name__", "up"), ("job", "a"), ("prometheus_replica", "k8s-0")]);
+    assert_eq!(times(&endpoint).len(), 34);
+    assert!(!has_label(&endpoint));
 }
 
 #[test]
