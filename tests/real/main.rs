@@ -41,6 +41,7 @@ mod managed;
 mod merge;
 mod namespaces;
 mod operator;
+mod ordinary_days;
 mod pair;
 mod program;
 mod prometheus;

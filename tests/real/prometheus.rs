@@ -224,6 +224,11 @@ impl Prometheus {
         Prometheus::start_on(dir, name, free_port(), config)
     }
 
+    /// Like [`Prometheus::start_with`], for any release of Prometheus.
+    pub fn start_as(dir: &Path, name: &str, edition: Edition, config: &str) -> Prometheus {
+        run(dir, name, edition, free_port(), config, &[])
+    }
+
     pub fn start_on(dir: &Path, name: &str, port: u16, config: &str) -> Prometheus {
         run(dir, name, Edition::New, port, config, &[])
     }
