@@ -36,9 +36,8 @@ state: /var/lib/highlander/promoted
 hold_dir: /var/lib/highlander/hold
 # hold_dir_size: 2GiB
 
-# A returning source with a higher weight stays a standby for so long: after a restart, its rules lack the samples
-# that they look back on. The default is 0s.
-failback_delay: 5m
+# External labels that only tell replicas apart. They are removed from the series; [] keeps all labels.
+# replica_labels: prometheus_replica,__replica__
 
 # Silence after which a source without a connection is lost and another takes over.
 # health_expiry: 5s

@@ -26,8 +26,6 @@ data:
     remote_write:
       - url: http://storage:8428/api/v1/write
     listen: 0.0.0.0:9091
-    # The external labels by which replicas differ: that of the prometheus-operator, and that of Mimir's HA tracker.
-    replica_labels: prometheus_replica,__replica__
     # The kubelet's probes need the address of the pod, not loopback. This listener asks for no password, and
     # the log warns of it: no Service leads here, and the NetworkPolicy below lets in only this namespace and Prometheus'.
     admin: 0.0.0.0:9092

@@ -25,11 +25,10 @@ trial: false
 remoteWrite:
   - url: http://storage:8428/api/v1/write
 
-# External labels by which replicas differ. The prometheus-operator sets the first, and pairs that write to Mimir,
-# Cortex or Amazon have the second.
-replicaLabels:
-  - prometheus_replica
-  - __replica__
+# External labels by which replicas differ, in place of the program's: prometheus_replica, which the
+# prometheus-operator sets, and __replica__ of pairs that write to Mimir, Cortex or Amazon. [] keeps all labels.
+# replicaLabels: [replica]
+
 # External labels that tell the clusters behind one URL apart, such as `cluster`.
 groupLabels: []
 

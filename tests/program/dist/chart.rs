@@ -108,7 +108,7 @@ fn the_program_takes_the_configuration_of_all_values() {
         ),
         ("chart-etcd", &["replicas=3", "config.cluster_lease=etcd://etcd:2379"]),
         ("chart-default", &[]),
-        ("chart-one", &["replicas=1", "replicaLabels=null"]),
+        ("chart-one", &["replicas=1", "replicaLabels={pod}"]),
         ("chart-three", &["replicas=3", "persistence.size=5Gi", "networkPolicy.enabled=false"]),
         (
             "chart-operator",
@@ -397,7 +397,7 @@ fn a_value_that_would_stop_the_pod_fails_the_installation() {
         ("config.hold_window=60", "must be a duration"),
         ("config.logLevel=loud", "must be debug, info"),
         ("config.max_groups=2000", "more than the 1000"),
-        ("groupLabels={__replica__}", "both have __replica__"),
+        ("groupLabels={__replica__},replicaLabels={__replica__}", "both have __replica__"),
         ("remoteWrite[0].delivery=queued", "needs both"),
         (
             "remoteWrite[0].delivery=queued,remoteWrite[0].queue.dir=/var/lib/highlander/q",

@@ -63,7 +63,7 @@ fn the_manual_has_each_line_of_help_and_no_other_flag() {
 }
 
 /// Each flag of `--help` with its default, empty if none is named.
-fn defaults(help: &str) -> BTreeMap<String, String> {
+pub fn defaults(help: &str) -> BTreeMap<String, String> {
     let options = help.split("Listeners:").nth(1).and_then(|rest| rest.split("Commands:").next());
     let options = options.expect("help names the options").replace("\n  -", "\n\n-");
     let of_option = |option: &str| {

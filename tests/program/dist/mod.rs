@@ -7,6 +7,7 @@
 
 mod chart;
 mod dashboard;
+mod defaults;
 mod kubernetes;
 mod manual;
 mod pages;
