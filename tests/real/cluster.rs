@@ -68,6 +68,8 @@ pub struct Cluster {
     pub storage: Storage,
     pub nodes: Vec<Node>,
     pub signals: Signals,
+    /// The values of `prometheus_replica` for replicas that start from now on; empty for none.
+    pub replica_labels: [&'static str; 2],
     sources: Vec<Source>,
     promoted_ms: i64,
 }
@@ -116,7 +118,17 @@ impl Cluster {
         };
         let nodes: Vec<Node> = sites.iter().zip(&peers).enumerate().map(node).collect();
         let signals = Signals::watch(&dir, nodes.iter().map(|it| &it.proxy));
-        Cluster { name, dir, target, storage, nodes, signals, sources: Vec::new(), promoted_ms: 0 }
+        Cluster {
+            name,
+            dir,
+            target,
+            storage,
+            nodes,
+            signals,
+            replica_labels: [""; 2],
+            sources: Vec::new(),
+            promoted_ms: 0,
+        }
     }
 
     /// The node that leads the replicas' group first, as long as all live.
@@ -150,14 +162,16 @@ impl Cluster {
     pub fn start_sources_every(&mut self, scrape_seconds: u32, writes: [&[SocketAddr]; 2]) {
         // A node refuses requests until it knows the others.
         self.await_members();
-        let setup = |replica, parameters| Setup {
+        let setup = |replica, parameters, replica_label| Setup {
             shards: 4,
+            replica_label,
             scrape_seconds,
             batches: Batches::EachScrape,
             ..Setup::new(replica, parameters)
         };
-        let heavy = setup(HEAVY, "highlander_weight=50&highlander_source=heavy");
-        let mut light = setup(LIGHT, "highlander_source=light");
+        let heavy =
+            setup(HEAVY, "highlander_weight=50&highlander_source=heavy", self.replica_labels[0]);
+        let mut light = setup(LIGHT, "highlander_source=light", self.replica_labels[1]);
         let running = Prometheus::start(&self.dir, &heavy, &self.target, writes[0]);
         self.await_promotions(1, WAIT_MAX);
         self.promoted_ms = now_ms();

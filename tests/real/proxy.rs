@@ -69,6 +69,11 @@ impl Proxy {
         self.program.stop(Duration::from_secs(50))
     }
 
+    /// Has the program read its configuration file again.
+    pub fn reload(&self) {
+        self.program.signal(Signal::HUP);
+    }
+
     pub fn kill(&mut self) {
         self.program.kill();
     }

@@ -72,6 +72,13 @@ impl Series {
         Series(of_target.map(|(labels, samples)| (labels.clone(), samples.clone())).collect())
     }
 
+    /// Returns the series that have a label of this name, and the others.
+    pub fn split_by(self, label: &str) -> [Series; 2] {
+        let (with, without) =
+            self.0.into_iter().partition(|it| it.0.contains(&format!("{label}=")));
+        [Series(with), Series(without)]
+    }
+
     /// Counts two samples of one time and value once, and returns the number of repeats. A sender
     /// without an answer may repeat samples that have arrived: that is no fault.
     pub fn once(mut self) -> (Series, usize) {
