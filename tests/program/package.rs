@@ -203,9 +203,14 @@ fn install(system: &System) {
     let wrong: Vec<_> = verified.lines().filter(|line| !line.contains(" /usr/share/")).collect();
     assert!(wrong.is_empty(), "{wrong:?}");
     let held = run("dpkg-deb", &["-c", &system.path("/1.0.0.deb").to_string_lossy()]);
-    for file in
-        ["README.md", "dist/RUNBOOK.md", "dist/alerts.yml", "dist/grafana.json", "copyright"]
-    {
+    for file in [
+        "README.md",
+        "CHANGELOG.md",
+        "dist/RUNBOOK.md",
+        "dist/alerts.yml",
+        "dist/grafana.json",
+        "copyright",
+    ] {
         assert!(held.contains(&format!("/usr/share/doc/highlander/{file}\n")), "{held}");
     }
     for file in ["RUNBOOK.md", "alerts.yml", "grafana.json"] {

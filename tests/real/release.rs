@@ -85,6 +85,7 @@ fn assert_files(dir: &Path) {
         "zsh/site-functions/_highlander",
         "fish/vendor_completions.d/highlander.fish",
         "doc/highlander/licenses.txt",
+        "doc/highlander/CHANGELOG.md",
     ] {
         assert!(dir.join(&top).join("share").join(file).is_file(), "{file}");
     }
