@@ -165,8 +165,8 @@ pub struct Cli {
     #[argh(option, arg_name = "duration")]
     pub gap_wait: Option<String>,
 
-    /// time for which a returning source with a higher weight stays a standby while
-    /// the promoted one is healthy (default 0s)
+    /// time for which a replica that has just started leaves the seat to an older
+    /// one (default 10m in a group with rule results or alerts, otherwise 0s)
     #[argh(option, arg_name = "duration")]
     pub failback_delay: Option<String>,
 

@@ -106,8 +106,9 @@ pub struct Config {
     pub hold_window: Millis,
     /// Longest time that the promoted source waits while standbys fill a gap of its own.
     pub gap_wait: Millis,
-    /// How long a source must have been back before its higher weight promotes it, `--failback-delay`.
-    pub failback_delay: Millis,
+    /// How long a source that has started yields to an older one, `--failback-delay`. `None`: that
+    /// depends on whether its group has rules.
+    pub failback_delay: Option<Millis>,
     /// Memory for ledgers and held requests.
     pub hold_bytes_max: usize,
     /// Folder in which held requests outlive the process.
@@ -219,7 +220,10 @@ impl Config {
             ),
             hold_window: faults.duration("--hold-window", &cli.hold_window, HOLD_WINDOW.0),
             gap_wait: faults.duration("--gap-wait", &cli.gap_wait, GAP_WAIT.0),
-            failback_delay: faults.duration_or_zero("--failback-delay", &cli.failback_delay),
+            failback_delay: cli
+                .failback_delay
+                .is_some()
+                .then(|| faults.duration_or_zero("--failback-delay", &cli.failback_delay)),
             hold_bytes_max: faults.size(
                 "--hold-memory",
                 &cli.hold_memory,

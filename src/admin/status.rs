@@ -289,7 +289,7 @@ fn why_not_promoted(
     first: Option<&Arc<SourceState>>,
     view: &GroupView,
     wanted: bool,
-    failback_delay: Millis,
+    failback_delay: Option<Millis>,
     now: Millis,
 ) -> Option<String> {
     if view.role != NodeRole::Leader || view.is_promoted(source.id) {
@@ -322,10 +322,13 @@ fn why_not_promoted(
                 (false, true) if is_free => HAS_MORE_SERIES,
                 _ if is_free
                     && weight > promoted.weight
-                    && source.awaits_failback(failback_delay, now) =>
+                    && failback_delay.is_some_and(|it| {
+                        source.start().is_held_back || source.awaits_failback(it, now)
+                    }) =>
                 {
                     AWAITS_FAILBACK
                 }
+                _ if is_free && weight > promoted.weight && source.start().is_held_back => WARMS_UP,
                 _ => weight_reason(weight, &promoted, view.pin),
             };
             reason.into()
@@ -335,6 +338,8 @@ fn why_not_promoted(
 
 const AWAITS_FAILBACK: &str =
     "it has a higher weight, and will be promoted once it has been up for --failback-delay";
+const WARMS_UP: &str = "it has a higher weight, but its rule results are incomplete after a start, \
+                        so it will be promoted once it has been up for 10 minutes";
 /// The status text for a standby that outweighs the promoted source, but has too few series.
 const LACKS_SERIES: &str =
     "it has a higher weight, but sends too few of the other replica's series (--min-coverage)";
@@ -375,15 +380,15 @@ mod tests {
         one.on_heard(0, Millis(1000));
         let view =
             GroupView::EMPTY.step(Event::Heard(one.heard()), Millis(0)).expect("it was empty");
-        assert_eq!(why_not_promoted(&one, Some(&one), &view, false, Millis(0), Millis(1000)), None);
+        assert_eq!(why_not_promoted(&one, Some(&one), &view, false, None, Millis(1000)), None);
         assert!(
-            why_not_promoted(&one, None, &GroupView::EMPTY, false, Millis(0), Millis(1000))
+            why_not_promoted(&one, None, &GroupView::EMPTY, false, None, Millis(1000))
                 .is_some_and(|it| it.contains("next push"))
         );
         let why = |name: &str, weight, wanted, view: &GroupView| {
             let source = attach(name, weight).1;
             source.on_heard(0, Millis(1000));
-            why_not_promoted(&source, Some(&one), view, wanted, Millis(0), Millis(1500))
+            why_not_promoted(&source, Some(&one), view, wanted, None, Millis(1500))
                 .expect("a reason")
         };
         assert!(why("light", 5, false, &view).contains("smaller"));
@@ -407,27 +412,26 @@ mod tests {
         set_lacking(&one, false);
         let mute = attach("mute", 50).1;
         assert_eq!(
-            why_not_promoted(&mute, Some(&one), &view, false, Millis(0), Millis(9)).as_deref(),
+            why_not_promoted(&mute, Some(&one), &view, false, None, Millis(9)).as_deref(),
             Some("it has pushed nothing yet")
         );
         let gone = attach("gone", 50).1;
         gone.on_heard(0, Millis(1000));
         gone.detach();
-        let reason = why_not_promoted(&gone, Some(&one), &view, false, Millis(0), Millis(901_500));
+        let reason = why_not_promoted(&gone, Some(&one), &view, false, None, Millis(901_500));
         assert_eq!(reason.as_deref(), Some("it has no connection and has been silent for 15m0s"));
         // The reason changes as soon as the source could lose its promotion here, not only when
         // another node would take it for lost.
         gone.set_lost_after(Some(Millis(5000)));
         let reason = |now| {
-            why_not_promoted(&gone, Some(&one), &view, false, Millis(0), Millis(now))
-                .expect("a reason")
+            why_not_promoted(&gone, Some(&one), &view, false, None, Millis(now)).expect("a reason")
         };
         assert_eq!(reason(6500), "it has no connection and has been silent for 5s");
         assert!(reason(5500).contains("higher weight"));
         let hangs = attach("hangs", 50).1;
         hangs.on_heard(0, Millis(1000));
         hangs.set_lost_after(Some(Millis(30_000)));
-        let reason = why_not_promoted(&hangs, Some(&one), &view, false, Millis(0), Millis(32_000));
+        let reason = why_not_promoted(&hangs, Some(&one), &view, false, None, Millis(32_000));
         assert_eq!(reason.as_deref(), Some("it has been silent for 31s"));
         assert_eq!(group.sources().all.len(), 8);
     }

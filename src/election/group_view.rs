@@ -117,6 +117,8 @@ pub enum Cause {
     Lead,
     /// An operator requested the change.
     Order,
+    /// The previous source has just started, and an older one is well.
+    Restart,
 }
 
 impl Cause {
@@ -129,6 +131,7 @@ impl Cause {
         Cause::Coverage,
         Cause::Lead,
         Cause::Order,
+        Cause::Restart,
     ];
 
     /// Label in metrics and log lines.
@@ -142,6 +145,7 @@ impl Cause {
             Cause::Coverage => "coverage",
             Cause::Lead => "lead",
             Cause::Order => "order",
+            Cause::Restart => "restart",
         }
     }
 }
@@ -271,7 +275,8 @@ impl GroupView {
                 .then(|| self.promote(successor, Cause::Silence)),
             Event::Replaced { at, by, cause, pin } => {
                 // An operator may have pinned the source since the ticker's check.
-                let is_free = self.pin == PinState::Unpinned || cause != Cause::Weight;
+                let is_free = self.pin == PinState::Unpinned
+                    || !matches!(cause, Cause::Weight | Cause::Restart);
                 (self.is_promoted(at) && by.source != at && is_free)
                     .then(|| GroupView { pin, ..self.promote(Some(by), cause) })
             }

@@ -3,6 +3,7 @@
 //!
 //! * [`expiry`]: the timeout after which a source is lost, based on the [`rhythm`] of its pauses.
 //! * [`promotion`]: picks the source that replaces a lost or inferior one.
+//! * [`start`]: when a source has started, so that an older one is preferred while it warms up.
 //! * [`group_view`]: the result, and the route of each request that follows from it.
 //! * [`progress`], [`delivery_marks`]: how far a group's data is delivered, for the next leader.
 //! * [`mirror_state`]: sources that reach this mirror but not the leader.
@@ -37,6 +38,7 @@ pub mod seat_history;
 pub mod seats;
 pub mod source;
 pub mod source_state;
+pub mod start;
 pub mod tenant_hints;
 pub mod tenant_usage;
 pub mod thread_settings;

@@ -3,16 +3,13 @@
 //! The ticker calls [`GroupSnapshot::check_silence`] at every health tick, and
 //! [`GroupSnapshot::check_replacement`] within 100 ms of any change. Both return an event for the [`GroupView`]. A
 //! promotion never loses a sample, because the ledger lets the previous source fill in.
-//!
-//! # Limits
-//!
-//! A server that restarts before it is lost stays promoted, whatever `--failback-delay` is. A new
-//! process or leader may start that delay again.
 
+use crate::base::limits::HOLD_WINDOW;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::expiry::{Expiry, PauseHistory, Presence};
 use crate::election::group_view::{Cause, Event, GroupView, HeardSource, NodeRole, PinState};
 use crate::election::source::{Payload, SourceId, Weight};
+use crate::election::start::Start;
 
 /// One source of a group at the moment of a check.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +28,7 @@ pub struct Candidate {
     pub is_placed: bool,
     /// The source has been back for less than `--failback-delay`.
     pub awaits_failback: bool,
+    pub start: Start,
 }
 
 impl Candidate {
@@ -72,9 +70,12 @@ impl GroupSnapshot<'_> {
     /// `None` if no source is promoted or it cannot be lost now.
     pub fn check_silence(&self, expiry: &Expiry) -> Option<(Event, Millis)> {
         let at = self.view.promoted.filter(|_| self.is_lead_certain)?.source;
+        let yields =
+            |it: &Candidate| self.standbys(expiry).any(|older| self.is_relieved_by(it, older));
         // A source whose seat is not known yet may belong to another shard.
-        let best =
-            self.standbys(expiry).max_by_key(|it| (it.is_placed, !it.lacks_series, rank(it)));
+        let best = self
+            .standbys(expiry)
+            .max_by_key(|it| (it.is_placed, !it.lacks_series, !yields(it), rank(it)));
         let (lost_after, silence) = match self.promoted() {
             Some(it) => (it.pauses.lost_after(&it.presence, expiry)?, it.silence(self.now)),
             None => (expiry.expiry, expiry.expiry),
@@ -118,15 +119,27 @@ impl GroupSnapshot<'_> {
             return None;
         }
         let is_complete = !by.lacks_series && !by.may_lack_series;
-        let has_higher_weight = by.heard.weight > promoted.heard.weight
-            && (!by.awaits_failback || promoted.lacks_series);
+        let is_held_back = by.awaits_failback || by.start.yields_to(promoted.start);
+        let has_higher_weight =
+            by.heard.weight > promoted.heard.weight && (!is_held_back || promoted.lacks_series);
         match self.view.pin {
             PinState::Unpinned if promoted.lacks_series && is_complete => Some(Cause::Coverage),
             PinState::Unpinned if has_higher_weight && (is_complete || promoted.lacks_series) => {
                 Some(Cause::Weight)
             }
+            PinState::Unpinned if self.is_relieved_by(promoted, by) => Some(Cause::Restart),
             PinState::Unpinned | PinState::Pinned => lags(promoted).then_some(Cause::Lag),
         }
+    }
+
+    /// Returns whether a source is warming up, and an older replica has all series and no backlog.
+    fn is_relieved_by(&self, young: &Candidate, older: &Candidate) -> bool {
+        let current = self.unix_now.before(HOLD_WINDOW.after(older.start.interval));
+        young.start.yields_to(older.start)
+            && older.is_placed
+            && !older.lacks_series
+            && !older.may_lack_series
+            && older.newest_sample >= Some(current)
     }
 
     fn promoted(&self) -> Option<&Candidate> {
@@ -217,6 +230,7 @@ impl ViewChange {
         let why = match self.cause {
             Some(Cause::Order) => "wanted by an operator",
             Some(Cause::Coverage) => "sends more series",
+            Some(Cause::Restart) => "has been up for longer",
             _ if weight > old => "bigger Highlander Weight",
             _ => return Some(format!("new source : '{address}' (no current promoted source) (0)")),
         };

@@ -18,6 +18,7 @@ fn source(id: u64, weight: u64, silence: u64) -> Candidate {
         may_lack_series: false,
         is_placed: true,
         awaits_failback: false,
+        start: Start::default(),
     }
 }
 
@@ -103,6 +104,40 @@ fn a_promoted_source_that_lacks_series_or_lags_gives_way_to_a_lighter_one() {
         outcome(group(&[Candidate { newest_sample, ..heavy }, light])),
         Some((2, Cause::Lag))
     );
+}
+
+fn just_started(source: Candidate) -> Candidate {
+    Candidate { start: Start { at: Some(NOW), is_warming_up: true, ..source.start }, ..source }
+}
+
+#[test]
+fn a_replica_that_has_just_started_neither_gets_nor_keeps_the_seat_beside_an_older_one() {
+    let (young, old) = (just_started(source(1, 9, 0)), source(2, 1, 0));
+    assert_eq!(outcome(group(&[old, young])), None);
+    let lines = change(group(&[young, old])).map(|it| (it.cause(), it.log_lines()));
+    let line = "new source : '10.0.0.2:1' (has been up for longer) (9 -> 1)";
+    assert_eq!(lines, Some((Some(Cause::Restart), vec![line.to_owned()])));
+    assert_eq!(outcome(group(&[source(3, 5, 6), young, old])), Some((2, Cause::Silence)));
+    assert_eq!(outcome(group(&[just_started(old), young])), Some((1, Cause::Weight)));
+}
+
+#[test]
+fn a_replica_that_has_just_started_keeps_the_seat_if_it_is_pinned_or_the_older_one_is_not_well() {
+    let (young, old) = (just_started(source(1, 9, 0)), source(2, 1, 0));
+    let replacement = |group: GroupSnapshot<'_>| group.check_replacement(&EXPIRY, None);
+    for old in [
+        Candidate { is_placed: false, ..old },
+        Candidate { lacks_series: true, ..old },
+        Candidate { newest_sample: Some(UNIX_NOW.before(Millis(121_000))), ..old },
+        source(2, 1, 6),
+    ] {
+        assert_eq!(replacement(group(&[young, old])), None, "{old:?}");
+    }
+    let all = [young, old];
+    let mut pinned = group(&all);
+    pinned.view.pin = PinState::Pinned;
+    assert_eq!(replacement(pinned), None);
+    assert_eq!(outcome(group(&[source(2, 1, 6), young])), Some((1, Cause::Silence)));
 }
 
 #[test]

@@ -25,6 +25,7 @@ use crate::election::refusals::RefusalLog;
 use crate::election::source::{
     Certainty, Disproof, GroupId, Payload, SourceId, SourceName, TargetsFate, Weight,
 };
+use crate::election::start::PublishedStart;
 use crate::election::tenant_hints::{CredentialLog, DestinationLog};
 use crate::wire::http::head::Persistence;
 use crate::wire::remote_write::announcement::{BodyKind, Intent};
@@ -101,6 +102,9 @@ pub struct SourceState {
     live_since: AtomicU64,
     /// When the ticker first found the source live; 0 until then.
     first_live_at: AtomicU64,
+    start: AtomicCell<PublishedStart>,
+    /// The source has sent results of recording rules, or alerts.
+    has_rules: AtomicBool,
     /// The source's shortest scrape interval; 0: not known.
     interval: AtomicU64,
     /// The seat that the source belongs to has been determined.
@@ -222,6 +226,8 @@ impl SourceState {
             lost_at: AtomicU64::new(0),
             live_since: AtomicU64::new(0),
             first_live_at: AtomicU64::new(0),
+            start: AtomicCell::default(),
+            has_rules: AtomicBool::new(false),
             interval: AtomicU64::new(0),
             is_placed: AtomicBool::new(false),
             certainty: AtomicCell::new(None),
@@ -535,6 +541,30 @@ impl SourceState {
     /// Returns whether the source has been back for less than `delay`.
     pub fn awaits_failback(&self, delay: Millis, now: Millis) -> bool {
         now.since(self.live_since().unwrap_or(now)) < delay
+    }
+
+    pub fn start(&self) -> PublishedStart {
+        self.start.load()
+    }
+
+    pub fn set_start(&self, start: PublishedStart) {
+        // Read first: the cache line is shared.
+        if self.start() != start {
+            self.start.store(start);
+            self.bell.ring_for(Duty::Ledger);
+        }
+    }
+
+    /// Returns whether the source has sent results of recording rules, or alerts.
+    pub fn has_rules(&self) -> bool {
+        // Relaxed: it guards no other data.
+        self.has_rules.load(Ordering::Relaxed)
+    }
+
+    pub fn on_rule_result(&self) {
+        if raise(&self.has_rules) {
+            self.bell.ring();
+        }
     }
 
     /// Returns whether the source has been silent for longer than its timeout.

@@ -35,8 +35,9 @@ pub struct ThreadSettings {
     pub hold_window: Millis,
     /// The longest that the promoted source waits for a gap of its own to be filled, `--gap-wait`.
     pub gap_wait: Millis,
-    /// How long a source must have been back before its higher weight promotes it, `--failback-delay`.
-    pub failback_delay: Millis,
+    /// How long a source that has started yields to an older one, `--failback-delay`. `None`: that
+    /// depends on whether its group has rules.
+    pub failback_delay: Option<Millis>,
     /// Whether `--replica-labels` is set.
     pub has_replica_labels: bool,
     /// `--group-labels` is set.
@@ -63,7 +64,7 @@ impl Default for ThreadSettings {
             takes_late_samples: false,
             hold_window: HOLD_WINDOW,
             gap_wait: GAP_WAIT,
-            failback_delay: Millis(0),
+            failback_delay: None,
             has_replica_labels: false,
             has_group_labels: false,
             grouped_pair_labels: [false; PAIR_LABELS.len()],

@@ -606,7 +606,8 @@ impl SourceConn {
         )?;
         let mut parked_until = None;
         loop {
-            // Each arm either returns, or falls through because the group has no leader right now.
+            // Each arm either returns, or falls through because the group has no leader right now, or
+            // its election has not seen the source's restart yet.
             match (route, request.protocol()) {
                 (AnswerOnly, _) => return self.discard(request, body).await,
                 (Park, None) => {}

@@ -8,12 +8,13 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::clock_offset::ClockOffset;
 use crate::election::expiry::{Expiry, PauseHistory, Presence};
 use crate::election::group_state::{GroupState, Naming};
-use crate::election::group_view::{Cause, GroupView, NodeRole};
+use crate::election::group_view::{Cause, Epoch, GroupView, NodeRole};
 use crate::election::lost_standby::{LostStandby, StandbyTracker};
 use crate::election::promotion::{Candidate, GroupSnapshot, WantedSource};
 use crate::election::seat_history::{Promotion, SeatHistory};
 use crate::election::source::{Certainty, SourceId};
 use crate::election::source_state::SourceState;
+use crate::election::start::{RULES_WARM_UP, StartWatch};
 use crate::election::thread_settings::ThreadSettings;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::proxy::absence_watch::StandbyExchange;
@@ -33,6 +34,10 @@ pub struct GroupMonitor {
     next_change: Millis,
     /// The promoted source at the previous update.
     promoted: Option<SourceId>,
+    /// The epoch of the last hand-over that an update has seen.
+    handed_over_at: Epoch,
+    /// How long a source that has started yields to an older one, as of the last update.
+    warm_up: Millis,
     /// Tracks the live sources, to detect that the group has lost its last standby.
     standby_tracker: StandbyTracker,
     standby_exchange: StandbyExchange,
@@ -53,12 +58,18 @@ struct SourceHistory {
     clock: ClockOffset,
     /// The source's presence at the last update.
     presence: Presence,
+    start: StartWatch,
 }
 
 impl SourceHistory {
     fn new(presence: Presence) -> SourceHistory {
         let pauses = PauseHistory::new(presence.last_heard);
-        SourceHistory { pauses, clock: ClockOffset::default(), presence }
+        SourceHistory {
+            pauses,
+            clock: ClockOffset::default(),
+            presence,
+            start: StartWatch::default(),
+        }
     }
 }
 
@@ -110,6 +121,10 @@ impl GroupMonitor {
             self.standby_tracker = StandbyTracker::default();
         }
         self.candidates.clear();
+        let has_rules = group.sources().all.iter().any(|it| it.has_rules());
+        self.warm_up =
+            settings.failback_delay.unwrap_or(if has_rules { RULES_WARM_UP } else { Millis(0) });
+        let chosen = self.take_chosen(&group.view());
         let may_reconnect = group.is_in_reconnect_grace(now);
         for source in group.sources().all.iter().filter(|it| !group.is_bystander(it)) {
             let mut presence = hasten_if_foreign(source_presence(source, may_reconnect), group);
@@ -120,13 +135,18 @@ impl GroupMonitor {
             let new = || Box::new(SourceHistory::new(presence));
             let history = &mut **self.histories.entry(source.id).or_insert_with(new);
             history.presence = presence;
-            let SourceHistory { pauses, clock, .. } = history;
+            let SourceHistory { pauses, clock, start, .. } = history;
             if let Some(interval) =
                 source.interval().filter(|_| presence.last_heard > pauses.last_heard())
             {
                 pauses.set_scrape_interval(interval);
             }
             presence = pauses.on_presence(now, presence);
+            start.on_presence(&presence, source.is_live(), now);
+            if chosen == Some(source.id) {
+                start.on_chosen();
+            }
+            let start = start.start(self.warm_up, source.interval().unwrap_or_default(), now);
             let basis = source.clock_basis();
             clock.on_basis(basis);
             if now >= clock.next_reading()
@@ -143,13 +163,17 @@ impl GroupMonitor {
                 lacks_series: source.lacks_series(),
                 may_lack_series: source.may_lack_series(),
                 is_placed: source.is_placed(),
-                awaits_failback: source.awaits_failback(settings.failback_delay, now),
+                awaits_failback: settings
+                    .failback_delay
+                    .is_some_and(|it| source.awaits_failback(it, now)),
+                start,
             };
             source.on_checked(candidate.is_live(now, &settings.expiry), now);
             let lost_after = pauses.lost_after(&presence, &settings.expiry);
             let changes = [
                 lost_after.map(|it| presence.last_heard.max(presence.last_answered).after(it)),
-                source.live_since().map(|it| it.after(settings.failback_delay)),
+                source.live_since().zip(settings.failback_delay).map(|(it, delay)| it.after(delay)),
+                start.at.map(|it| it.after(self.warm_up)),
                 // One reading is taken per update, and several cores may have one.
                 source.has_clock_reading().then(|| clock.next_reading().max(now.after(Millis(1)))),
             ];
@@ -163,6 +187,29 @@ impl GroupMonitor {
             self.histories.retain(|source, _| known.contains(source));
         }
         self.update_seat_history(group, now);
+    }
+
+    /// Returns the source that an operator or the former leader has chosen since the last call.
+    fn take_chosen(&mut self, view: &GroupView) -> Option<SourceId> {
+        let handover = view.handover?;
+        let is_new = std::mem::replace(&mut self.handed_over_at, handover.epoch) != handover.epoch;
+        handover.to.filter(|_| is_new && matches!(handover.cause, Cause::Order | Cause::Lead))
+    }
+
+    /// Publishes the sources' starts. Call this after the election, which a restarted source's
+    /// first request waits for.
+    pub fn publish_starts(&self, group: &GroupState) {
+        let (view, sources) = (**group.view(), group.sources());
+        let promoted = self.candidates.iter().find(|it| view.is_promoted(it.heard.source));
+        for source in &sources.all {
+            let published = self.histories.get(&source.id).map(|history| {
+                let interval = source.interval().unwrap_or_default();
+                let start = history.start.start(self.warm_up, interval, self.updated_at);
+                let is_held_back = promoted.is_some_and(|it| start.yields_to(it.start));
+                history.start.published(self.warm_up, is_held_back)
+            });
+            source.set_start(published.unwrap_or_default());
+        }
     }
 
     /// Returns when the election next has to check the group, unless its bell rings before.

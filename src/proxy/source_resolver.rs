@@ -495,6 +495,12 @@ impl SourceResolver {
         match self.judge(payload) {
             RouteDecision::Elect => self.elect(payload),
             _ if self.is_relayed() && follows() => Err(Refusal::NotLeader),
+            // The first request after a restart may have rule results. The next tick decides.
+            RouteDecision::Forward
+                if payload == Payload::RemoteWrite && self.source().start().may_be_restarting =>
+            {
+                Ok(RouteDecision::Park)
+            }
             route => Ok(route),
         }
     }
@@ -510,7 +516,7 @@ impl SourceResolver {
         }
         let delay = self.core.ledgers.context.settings.load().failback_delay;
         if group.view().promoted.is_some_and(|it| it.source != source.id)
-            && source.awaits_failback(delay, self.core.now())
+            && delay.is_some_and(|it| source.awaits_failback(it, self.core.now()))
         {
             return Ok(RouteDecision::of_standby(payload));
         }

@@ -214,6 +214,7 @@ impl Ticker {
             if may_elect {
                 self.elect(group, monitor, now, is_tick);
             }
+            monitor.publish_starts(group);
             if is_tick {
                 if group.parent_group.is_none() {
                     monitor.silence.update(group, &self.ledgers, at);

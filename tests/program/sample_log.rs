@@ -63,6 +63,7 @@ fn the_originals_sample_log_is_reproduced_line_by_line() {
         may_lack_series: false,
         is_placed: false,
         awaits_failback: false,
+        start: Default::default(),
     }];
     for second in 45..=55 {
         let (now, unix_now) = (Millis(second * 1000), UnixMillis(second as i64 * 1000));
