@@ -19,7 +19,7 @@ use highlander::wire::remote_write::samples::{
     Alias, Kind, Reading, Role, RoughValue, Sample, SampleReader, TargetId,
 };
 use highlander::wire::remote_write::selection::{Selection, select};
-use highlander::wire::remote_write::series::{SeriesHasher, SeriesId};
+use highlander::wire::remote_write::series::{SeriesHasher, SeriesId, is_loopback};
 use highlander::wire::remote_write::{edits, snappy};
 
 /// Bound on a decoded body, so high that no test meets it by accident.
@@ -384,9 +384,14 @@ fn role(labels: &Labels) -> Role {
         {
             Role::Counter
         }
+        name if name.contains(&b':') => Role::Recorded,
         _ => Role::Plain,
     });
-    roles.max().unwrap_or(Role::Plain)
+    let is_own = |(name, value): &(Vec<u8>, Vec<u8>)| name == b"instance" && is_loopback(value);
+    match roles.max().unwrap_or(Role::Plain) {
+        Role::Counter if labels.iter().any(is_own) => Role::LoopbackCounter,
+        role => role,
+    }
 }
 
 fn target(hasher: &SeriesHasher, labels: &Labels) -> TargetId {

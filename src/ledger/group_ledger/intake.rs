@@ -356,10 +356,16 @@ impl GroupLedger {
             entry.flight.clear_visited();
             entry.minute = minute;
             let Sample { role, kind, value, .. } = samples[link.place as usize];
-            if role == Role::Counter
-                && kind == Kind::Value
-                && self.counters.on_value((series, entry), stamp, value)
-            {
+            let is_own_counter = match (role, kind) {
+                (Role::Counter, Kind::Value) => {
+                    self.counters.on_value((series, entry), stamp, value)
+                }
+                (Role::LoopbackCounter, Kind::Value) => {
+                    self.counters.on_loopback_value((series, entry), stamp, value)
+                }
+                _ => false,
+            };
+            if is_own_counter {
                 self.own_counter = Some(link.place);
             }
             // A timestamp in the future would hide the current scrapes.
@@ -469,7 +475,7 @@ impl GroupLedger {
         let scope = match sample.role {
             Role::Alert => Scope::ALERT,
             _ if series == SeriesIndex::NONE => Scope::NO_TARGET,
-            Role::Plain | Role::Counter | Role::Up => self.targets.scope_of(sample.target, minute),
+            _ => self.targets.scope_of(sample.target, minute),
         };
         let time = time_of(sample);
         let kind = match sample.kind {

@@ -62,7 +62,7 @@ use crate::ledger::state::flow::PromotedFlow;
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::label_watch::{LabelWatch, WatchContext};
 use crate::ledger::state::sources::Slot;
-use crate::wire::remote_write::samples::{Alias, Reading, Sample};
+use crate::wire::remote_write::samples::{Alias, Reading, Role, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 
@@ -598,6 +598,7 @@ impl LedgerDriver {
         }
         self.name_own_counter(source.id, request, at.now);
         self.watch_labels(source.id, &reading, at.now);
+        self.watch_rules(source, &reading.samples);
         self.alerts.on_request(request, std::mem::take(&mut reading.alerts), is_promoted, at.now);
         let has_extras = reading.has_metadata || !reading.exemplar_series.is_empty();
         body.sample_count_if_plain = (!has_extras).then_some(reading.samples.len());
@@ -711,6 +712,25 @@ impl LedgerDriver {
         };
         if let Some((_, labels)) = reading.examples.iter().find(|(place, _)| is_lacked(*place)) {
             self.placement.missing.insert(source, labels.clone());
+        }
+    }
+
+    /// Tells the election when a source turns out to evaluate rules.
+    fn watch_rules(&self, source: &SourceState, samples: &[Sample]) {
+        if source.has_rules() {
+            return;
+        }
+        // A scrape gives each series a `job` and an `instance`.
+        let scrapes = self.ledger.scrapes(source.id);
+        let is_result = |it: &Sample| match it.role {
+            Role::Recorded | Role::Alert => true,
+            Role::Up => false,
+            Role::Plain | Role::Counter | Role::LoopbackCounter => {
+                scrapes && it.target == TargetId::NONE
+            }
+        };
+        if samples.iter().any(is_result) {
+            source.on_rule_result();
         }
     }
 

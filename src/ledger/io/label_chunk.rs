@@ -1,7 +1,7 @@
 //! The entries of the [label table](super::label_table), packed into 24 bytes each.
 //!
 //! ```text
-//! check: key 61 | 1 | role 2      low: series 64      high: first cut 13 | shared 11 | series 40
+//! check: key 60 | 1 | role 3      low: series 64      high: first cut 13 | shared 11 | series 40
 //! ```
 //!
 //! Series arrive target by target, so neighbours have the same target. It is stored once for them,
@@ -28,10 +28,13 @@ const BLOCK_SHARED: usize = 64;
 const SHARED_SHIFT: u32 = SERIES_ID_BITS - u64::BITS;
 const CUT_SHIFT: u32 = SHARED_SHIFT + CHUNK_ENTRIES.ilog2();
 
-/// The kinds of series, indexed by the two low bits of an entry's `check`.
-const ROLES: [Role; 4] = [Role::Plain, Role::Counter, Role::Up, Role::Alert];
+/// The kinds of series, indexed by the low bits of an entry's `check`. The last two are unused.
+const ROLES: [Role; ROLE_MASK as usize + 1] = {
+    use Role::{Alert, Counter, LoopbackCounter, Plain, Recorded, Up};
+    [Plain, Recorded, Counter, LoopbackCounter, Up, Alert, Plain, Plain]
+};
 /// The bits of an entry's `check` that hold the kind of series.
-const ROLE_MASK: u64 = 3;
+const ROLE_MASK: u64 = 7;
 
 /// Entries that any core may read. Each is written once, by the reader that reserved it.
 #[derive(Debug)]

@@ -281,7 +281,14 @@ mod tests {
             let identity = Identity {
                 series: SeriesId::of_sum(series),
                 target: TargetId((target(number) as u64).wrapping_neg()),
-                role: [Role::Plain, Role::Counter, Role::Up, Role::Alert][number % 4],
+                role: [
+                    Role::Plain,
+                    Role::Recorded,
+                    Role::Counter,
+                    Role::LoopbackCounter,
+                    Role::Up,
+                    Role::Alert,
+                ][number % 6],
             };
             let (first_cut, cut_distance) = ((number % 8192) as u16, (number / 900) as u16);
             (LabelSetKey(key), Cached { identity, first_cut, cut_distance })

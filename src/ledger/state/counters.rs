@@ -8,10 +8,18 @@
 //!
 //! The comparison needs no ordering or history, only one source's last value and recent increase.
 //!
+//! A target at a loopback address gets no such tolerance. Two replicas that have started a minute
+//! apart count totals that are close, and one filled sample would still look like a reset. So the
+//! first value that would make the counter decrease decides. The address alone does not, because
+//! replicas on one machine share their loopback targets.
+//!
 //! # Limits
 //!
-//! Only a `_total`, `_count`, `_sum` or `_bucket` series is detected, once its values have differed
-//! by over eight rounds' increase for three rounds in a row. Native histograms are not compared.
+//! Only a `_total`, `_count`, `_sum` or `_bucket` series is detected. At another address than
+//! loopback, its values must have differed by over eight rounds' increase for three rounds in a row.
+//! Native histograms are not compared.
+
+use std::collections::HashMap;
 
 use crate::ledger::state::link::SeriesIndex;
 use crate::ledger::state::series::{Series, Stamp};
@@ -24,6 +32,9 @@ use crate::wire::remote_write::samples::RoughValue;
 const RISES_APART_MAX: f64 = 8.0;
 /// Rounds in a row in which the values must differ: one source sees a burst or reset a round early.
 const ROUNDS_APART_MIN: u8 = 3;
+/// Values in a row that must be in order before a loopback counter counts as shared again, as after
+/// a reset of its target. That is eight rounds of a pair.
+const VALUES_IN_ORDER_MIN: u8 = 16;
 
 /// Detects counter series that have a different total on each replica, and so must not be mixed.
 #[derive(Debug, Default)]
@@ -31,6 +42,16 @@ pub struct Counters {
     /// Indexed like the chunks of the series table, and grown only as far as the last counter.
     chunks: Vec<Vec<Counter>>,
     entries: usize,
+    loopback: HashMap<SeriesIndex, LoopbackCounter>,
+}
+
+/// The newest value of a loopback counter, from any source.
+#[derive(Clone, Copy, Debug)]
+struct LoopbackCounter {
+    sample: Stamp,
+    value: RoughValue,
+    /// The values that still have to be in order, since one was not.
+    doubts: u8,
 }
 
 /// The state for comparing the values that different sources send for one counter series.
@@ -80,6 +101,43 @@ impl Counters {
         counter.differs_between_replicas()
     }
 
+    /// Like [`Counters::on_value`], for a counter of a target at a loopback address.
+    pub fn on_loopback_value(
+        &mut self,
+        (index, series): (SeriesIndex, &Series),
+        sample: Stamp,
+        value: RoughValue,
+    ) -> bool {
+        self.on_value((index, series), sample, value);
+        let rise_max = self.entry(index).rise_max();
+        let last =
+            self.loopback.entry(index).or_insert(LoopbackCounter { sample, value, doubts: 0 });
+        let (ahead, is_other) =
+            (sample.time() - last.sample.time(), sample.source() != last.sample.source());
+        if is_other {
+            let rise = value.get() - last.value.get();
+            let decrease = if ahead == 0 { rise.abs() } else { -rise * ahead.signum() as f64 };
+            // Two scrapes of one round may be read in either order, and only one is stored.
+            let is_one_round =
+                series.estimator.interval().unpack().is_none_or(|it| ahead.abs() < it.half());
+            let tolerance = if is_one_round { rise_max / 2.0 } else { 0.0 };
+            last.doubts = if decrease > tolerance {
+                VALUES_IN_ORDER_MIN
+            } else {
+                last.doubts.saturating_sub(1)
+            };
+        }
+        if ahead > 0 {
+            (last.sample, last.value) = (sample, value);
+        }
+        let is_doubted = last.doubts > 0;
+        let counter = self.entry(index);
+        if is_doubted {
+            counter.half_rounds = 2 * ROUNDS_APART_MIN;
+        }
+        is_other && counter.differs_between_replicas()
+    }
+
     #[inline(always)]
     fn entry(&mut self, index: SeriesIndex) -> &mut Counter {
         if self.chunks.len() <= index.chunk() {
@@ -95,6 +153,7 @@ impl Counters {
 
     /// Resets the entry of a series that the table has removed, since the index will be reused.
     pub fn forget(&mut self, index: SeriesIndex) {
+        self.loopback.remove(&index);
         let chunk = self.chunks.get_mut(index.chunk());
         if let Some(counter) = chunk.and_then(|it| it.get_mut(index.place_in_chunk())) {
             *counter = Counter::default();
@@ -138,9 +197,8 @@ impl Counter {
     /// Compares another source's value, taken `rounds` rounds before or after the reference value.
     #[inline(always)]
     fn compare(&mut self, value: RoughValue, rounds: f64) {
-        let rise = 2.0 * f64::from(f32::from_bits(u32::from(self.rise) << 23));
         let differs_between_replicas =
-            (value.get() - self.value.get()).abs() > rise * (RISES_APART_MAX + rounds);
+            (value.get() - self.value.get()).abs() > self.rise_max() * (RISES_APART_MAX + rounds);
         self.half_rounds = match differs_between_replicas {
             true if self.half_rounds & 1 == 0 => {
                 (self.half_rounds + 2).min(2 * ROUNDS_APART_MIN) | 1
@@ -148,6 +206,12 @@ impl Counter {
             true => self.half_rounds,
             false => 0,
         };
+    }
+
+    /// Returns a bound of the recent increases, which is at most twice the largest.
+    #[inline(always)]
+    fn rise_max(&self) -> f64 {
+        2.0 * f64::from(f32::from_bits(u32::from(self.rise) << 23))
     }
 
     fn differs_between_replicas(&self) -> bool {

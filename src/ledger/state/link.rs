@@ -1,7 +1,7 @@
 //! Indices by which series, held requests and their samples refer to each other.
 
 /// Index of an entry in the series table. May be reused once the series is forgotten.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SeriesIndex(pub(in crate::ledger) u32);
 
 /// Index of a held request. Reused once the request is released.

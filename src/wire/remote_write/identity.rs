@@ -19,7 +19,7 @@ use super::points::guess_label_bytes;
 use super::protobuf::{FieldValue, Fields};
 use super::protocol::Protocol;
 use super::replica_labels::ReplicaLabels;
-use super::series::{Identity, LabelSum, Role, SeriesHasher, TextHash, short};
+use super::series::{Identity, LabelSum, Role, SeriesHasher, TextHash, is_loopback, short};
 
 /// Memory needed for each symbol of a version 2 request: its position and its hash.
 pub const SYMBOL_BYTES: usize = 8 + size_of::<TextHash>();
@@ -471,6 +471,7 @@ impl<'r, 'b> Identifier<'r, 'b> {
         sum.series = sum.series.wrapping_add(label);
         if name.short() == self.instance && has_value {
             sum.instance = sum.instance.wrapping_add(short(label));
+            sum.is_loopback |= is_loopback(replaced.unwrap_or_else(|| text()));
         } else if name.short() == self.job && has_value {
             sum.job = sum.job.wrapping_add(short(label));
         } else if name == self.metric {

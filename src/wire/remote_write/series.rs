@@ -15,8 +15,13 @@
 //! 10^17. A label value has 64 bits, so among a million values of one label the chance is 1 in 37
 //! million.
 
+use std::net::IpAddr;
+
 /// The low bits of the sum that make a [`SeriesId`]. The ledger and the label cache store no more.
 pub const SERIES_ID_BITS: u32 = 104;
+
+/// The names by which a program reaches its own machine. An address like `:9090` has an empty one.
+const OWN_HOSTS: [&str; 4] = ["", "localhost", "localhost.localdomain", "host.docker.internal"];
 
 /// Length of the secret of XXH3 in words of 64 bits.
 const SECRET_WORDS: usize = 24;
@@ -226,8 +231,12 @@ impl TargetId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     Plain,
+    /// The name has a colon, which is reserved for the results of recording rules.
+    Recorded,
     /// The name ends in `_total`, `_count`, `_bucket` or `_sum`.
     Counter,
+    /// A counter of a target at a [loopback address](is_loopback).
+    LoopbackCounter,
     /// The metric `up`.
     Up,
     /// The metrics `ALERTS` and `ALERTS_FOR_STATE`.
@@ -244,9 +253,27 @@ impl Role {
             | [.., b'_', b'c', b'o', b'u', b'n', b't']
             | [.., b'_', b'b', b'u', b'c', b'k', b'e', b't']
             | [.., b'_', b's', b'u', b'm'] => Role::Counter,
+            _ if metric.contains(&b':') => Role::Recorded,
             _ => Role::Plain,
         }
     }
+}
+
+/// Returns whether an `instance` label names the machine that scrapes it.
+pub fn is_loopback(instance: &[u8]) -> bool {
+    // A probe's instance is a URL.
+    let address = instance.strip_prefix(b"http://").or_else(|| instance.strip_prefix(b"https://"));
+    let address = address.and_then(|it| it.split(|it| *it == b'/').next()).unwrap_or(instance);
+    // Nearly all instances end here, which keeps this out of a profile.
+    if !matches!(address, [b'1', b'2', b'7', ..] | [b'0' | b':' | b'[' | b'l' | b'L' | b'h', ..]) {
+        return false;
+    }
+    let address = String::from_utf8_lossy(address);
+    let is_own = |host: &str| match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) => ip.to_canonical().is_loopback() || ip.is_unspecified(),
+        Err(_) => OWN_HOSTS.iter().any(|it| host.eq_ignore_ascii_case(it)),
+    };
+    is_own(&address) || address.rsplit_once(':').is_some_and(|(host, _)| is_own(host))
 }
 
 /// The facts derived from a series' labels: its hash, its scrape target and its kind of metric.
@@ -271,13 +298,20 @@ pub(super) struct LabelSum {
     pub instance: u64,
     pub job: u64,
     pub role: Role,
+    pub is_loopback: bool,
     /// Hash sum of the replica labels, which are part of no other sum.
     pub replica: u64,
 }
 
 impl LabelSum {
-    pub const EMPTY: LabelSum =
-        LabelSum { series: 0, instance: 0, job: 0, role: Role::Plain, replica: 0 };
+    pub const EMPTY: LabelSum = LabelSum {
+        series: 0,
+        instance: 0,
+        job: 0,
+        role: Role::Plain,
+        is_loopback: false,
+        replica: 0,
+    };
 
     #[inline(always)]
     pub fn add(&mut self, other: &LabelSum) {
@@ -286,6 +320,7 @@ impl LabelSum {
         self.job = self.job.wrapping_add(other.job);
         self.replica = self.replica.wrapping_add(other.replica);
         self.role = self.role.max(other.role);
+        self.is_loopback |= other.is_loopback;
     }
 
     #[inline(always)]
@@ -295,7 +330,10 @@ impl LabelSum {
         Identity {
             series: SeriesId::of_sum(self.series),
             target: TargetId(target),
-            role: self.role,
+            role: match self.role {
+                Role::Counter if self.is_loopback => Role::LoopbackCounter,
+                role => role,
+            },
         }
     }
 }
@@ -303,6 +341,25 @@ impl LabelSum {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_spelling_of_the_own_machine_is_a_loopback_address() {
+        let local = [
+            ":9100",
+            "localhost",
+            "LOCALHOST:9100",
+            "127.0.1.1:80",
+            "::1",
+            "[::1]:9100",
+            "0.0.0.0:9100",
+            "host.docker.internal:9323",
+            "http://localhost:8080/health",
+        ];
+        assert_eq!(local.into_iter().find(|it| !is_loopback(it.as_bytes())), None);
+        let remote =
+            ["db", "10.0.0.1:9100", "[fd00::1]:9100", "localhost-2:9100", "https://a.example/"];
+        assert_eq!(remote.into_iter().find(|it| is_loopback(it.as_bytes())), None);
+    }
 
     #[test]
     fn a_text_has_one_hash_whatever_follows_it_and_each_byte_counts() {

@@ -49,6 +49,7 @@ mod shards;
 mod signals;
 mod slow_disk;
 mod source_access;
+mod starts;
 mod stop;
 pub mod storage;
 mod takeovers;

@@ -149,6 +149,7 @@ impl LedgerDriver {
         let sample_count_if_plain = Some(reading.samples.len());
         self.keep(id, HeldBody { sample_count_if_plain, ..body });
         self.watch_labels(source.id, &reading, at.now);
+        self.watch_rules(source, &reading.samples);
         self.alerts.on_request(request, reading.alerts, true, at.now);
         let sent =
             SentElsewhere { source: source.id, request: id, samples: reading.samples, at: at.now };
