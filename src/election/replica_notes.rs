@@ -5,6 +5,10 @@ use std::fmt;
 
 use crate::incidents::finding::line;
 
+/// Follows the advice to set `--replica-labels`.
+const LIST_IS_REPLACED: &str =
+    "That flag replaces the default list, so add any other replica label that you use.";
+
 /// The text of a warning, as the status shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaNote {
@@ -40,9 +44,26 @@ impl ReplicaNote {
             ),
             format!(
                 "If they are replicas, set --replica-labels {flag}. If they are servers of two \
-                 sites, give each its own highlander_group."
+                 sites, give each its own highlander_group. {LIST_IS_REPLACED}"
             ),
         )
+    }
+
+    /// Says that two sources with the same targets are both stored, since they differ in `names`.
+    pub fn lookalikes(one: &str, other: &str, names: Vec<String>) -> ReplicaNote {
+        let (one, other) = (one.escape_debug(), other.escape_debug());
+        let (names, flag) = (names.join("', '"), names.join(","));
+        ReplicaNote {
+            text: format!(
+                "'{one}' and '{other}' send the same series except for the label '{names}', and \
+                 both are stored"
+            ),
+            remedy: format!(
+                "That is right for sites, hosts or shares of a stream. If they are replicas, set \
+                 --replica-labels {flag}. {LIST_IS_REPLACED}"
+            ),
+            is_fault: false,
+        }
     }
 
     /// Warns that the promoted source lacks `tenths` tenths of the standby's series. `example` may

@@ -693,13 +693,11 @@ impl LedgerDriver {
     /// lacks.
     fn watch_labels(&mut self, source: SourceId, reading: &Reading, now: Millis) {
         let sends = |source, series| self.ledger.sends(source, series);
-        let has_replica_labels = self.context.settings.load().has_replica_labels;
         let weight = |source| self.ranking.find(source).map(|(_, it)| it.heard().weight);
         let differ_in_weight = &|[one, other]: [SourceId; 2]| weight(one) != weight(other);
         let (hasher, sends) = (&self.context.hasher, &sends);
-        let counter = &|series| self.ledger.counter(series);
-        let context =
-            WatchContext { hasher, sends, counter, differ_in_weight, has_replica_labels, now };
+        let name = &|source| self.ranking.find(source).map(|(_, it)| it.name_without_port.clone());
+        let context = WatchContext { hasher, sends, differ_in_weight, name, now };
         self.labels.on_request(source, reading, &context);
         if self.labels.aliases() != &self.published.aliases.load()[..] {
             self.published.aliases.store(Arc::new(self.labels.aliases().to_vec()));

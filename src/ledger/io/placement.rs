@@ -248,7 +248,8 @@ impl Placement {
         for seat in seats {
             let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
             let own = ranking.sources.iter().filter(|(it, _)| it.id == seat.id);
-            let mut notes = Vec::new();
+            let seat_of = |id| ranking.find(id).map(|(seat, _)| seat.id);
+            let mut notes = Vec::from_iter(labels.note(seat.id, seat_of));
             for (_, source) in own.filter(|(_, it)| ranking.is_live(it.id)) {
                 let (name, before) = (&source.name_without_port, notes.len());
                 let is_twice =
@@ -266,7 +267,7 @@ impl Placement {
                     ReplicaNote::replica_local_counters(name, example.clone())
                 }));
                 let promoted = promoted.map(|(_, it)| it).filter(|it| it.id != source.id);
-                notes.extend(promoted.and_then(|it| self.note_of_standby(source, it, labels)));
+                notes.extend(promoted.and_then(|it| self.note_of_standby(source, it)));
                 if notes.len() > before && self.warning_last_seen.insert(source.id, now).is_none() {
                     // A fault is logged as an incident.
                     let limits = notes[before..].iter().filter(|it| !it.is_fault);
@@ -277,19 +278,13 @@ impl Placement {
         }
     }
 
-    /// Returns a warning if a standby has other labels, or many more series, than the promoted
-    /// source.
+    /// Returns a warning if a standby has many more series than the promoted source.
     fn note_of_standby(
         &self,
         standby: &SourceState,
         promoted: &SourceState,
-        labels: &LabelWatch,
     ) -> Option<ReplicaNote> {
         let (own, other) = (&standby.name_without_port, &promoted.name_without_port);
-        let differing = labels.differing_labels(standby.id, promoted.id);
-        if !differing.is_empty() {
-            return Some(ReplicaNote::labels(own, other, differing));
-        }
         self.missing_streaks.get(&standby.id).filter(|it| **it >= MISSING_COUNTS_MIN)?;
         let missing = self.missing_percent(standby.id, promoted.id)?;
         let example = self.missing.get(&standby.id).map(LabelSet::describe).unwrap_or_default();

@@ -5,24 +5,26 @@
 //! source's label value, and asks the ledger whether that source sends the resulting series. If so,
 //! an [`Alias`] gives both series one identity.
 //!
-//! The machines of a fleet also send series that differ in only one label, such as `host`. So a
-//! label counts only with further evidence of replicas: different weights, the label's name, or
-//! the [same targets](super::same_targets).
+//! Sites, the machines of a fleet and the shares of a stream also send series that differ in only
+//! one label. Being taken for a replica would cost them their data. So a label counts only if the
+//! operator has marked its sources as replicas, by different weights or by the label's name. Any
+//! other *lookalikes* are all stored, and a note names their label.
 //!
 //! The first request must be enough to find a pair, and four examples can mislead: two shards may
 //! both scrape themselves. So a pair is checked again as long as both sources push, and dissolved
 //! if it no longer holds.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::Arc;
 
 use crate::base::time::Millis;
 use crate::election::replica_notes::ReplicaNote;
-use crate::election::source::SourceId;
-use crate::ledger::state::same_targets::{Agreement, WatchedCounters, is_remote};
+use crate::election::source::{GroupId, SourceId};
 use crate::wire::remote_write::group_labels::PAIR_LABELS;
 use crate::wire::remote_write::labels::LabelSet;
-use crate::wire::remote_write::samples::{Alias, Kind, Reading, Role};
-use crate::wire::remote_write::series::{SeriesHasher, SeriesId};
+use crate::wire::remote_write::samples::{Alias, Kind, Reading};
+use crate::wire::remote_write::series::{SeriesHasher, SeriesId, is_loopback};
 
 /// Requests per source whose examples are kept: 64 series, enough to distinguish 90 % from 50 %.
 const REQUESTS_MAX: usize = 16;
@@ -76,10 +78,10 @@ pub struct LabelWatch {
     pairs: Vec<Pair>,
     /// Label values that count as equal, so that both sources of a pair get the same series IDs.
     aliases: Vec<Alias>,
-    /// The evidence about sources that only their targets' names suggest as a pair.
-    agreements: BTreeMap<[SourceId; 2], Agreement>,
-    /// Since when sources were wrongly paired, until [`LabelWatch::take_refuted`].
-    refuted_since: Option<Millis>,
+    /// A pair of which one source is forgotten. Its label is still not listed.
+    lone_pair: Option<Pair>,
+    /// Two sources that only the names of their targets suggest as a pair.
+    lookalikes: Option<Pair>,
 }
 
 /// What replica label detection needs to know from the ledger and the configuration.
@@ -87,12 +89,9 @@ pub struct WatchContext<'c> {
     pub hasher: &'c SeriesHasher,
     /// True if the ledger knows that a source sends a series. Includes the current request.
     pub sends: &'c dyn Fn(SourceId, SeriesId) -> bool,
-    /// Returns a counter's last value, and whether its sources have different totals.
-    pub counter: &'c dyn Fn(SeriesId) -> Option<(f64, bool)>,
     /// True if the operator has given two sources different weights.
     pub differ_in_weight: &'c dyn Fn([SourceId; 2]) -> bool,
-    /// The operator has configured the replica labels, so no other label is treated as one.
-    pub has_replica_labels: bool,
+    pub name: &'c dyn Fn(SourceId) -> Option<Arc<str>>,
     pub now: Millis,
 }
 
@@ -101,10 +100,8 @@ pub struct WatchContext<'c> {
 struct Pair {
     /// The source that was seen first, then the other.
     sources: [SourceId; 2],
+    names: [Arc<str>; 2],
     differences: Vec<Difference>,
-    /// Only the names of their targets suggest that the sources are replicas.
-    is_by_targets: bool,
-    since: Millis,
 }
 
 /// A label and its value in each source of a pair. The value is empty in a source without the
@@ -117,42 +114,28 @@ struct Difference {
 
 impl LabelWatch {
     pub fn on_request(&mut self, source: SourceId, reading: &Reading, context: &WatchContext<'_>) {
-        if context.has_replica_labels {
-            self.pairs.clear();
-            self.aliases.clear();
-        }
         let watched = self.sources.entry(source).or_insert_with(|| {
             self.heard += 1;
             WatchedSource { seniority: self.heard, ..WatchedSource::default() }
         });
-        if self.pairs.iter().any(|it| it.is_by_targets && it.sources.contains(&source)) {
-            watched.counters.on_request(&reading.samples);
-        }
         if !watched.on_request(reading, context.now) {
             return;
         }
-        watched.counters.0.retain(|series| (context.sends)(source, *series));
         watched.study(|example, change| {
             (context.sends)(source, identity(example, &[change], &self.aliases, context.hasher))
         });
-        if !context.has_replica_labels {
-            watched.find_constants();
-            self.dissolve_pairs(source, context);
-            self.find_pairs(source, reading, context);
-        }
-    }
-
-    /// Returns since when a pair has stood that its counters have just refuted.
-    pub fn take_refuted(&mut self) -> Option<Millis> {
-        self.refuted_since.take()
+        self.dissolve_pairs(source, context);
+        self.find_pairs(source, context);
     }
 
     /// Forgets sources. An alias stays while any source has its value, so that the series of that
     /// source keep their identities.
     pub fn retain(&mut self, is_known: impl Fn(SourceId) -> bool) {
         self.sources.retain(|source, _| is_known(*source));
-        self.pairs.retain(|pair| pair.sources.into_iter().all(&is_known));
-        self.agreements.retain(|sources, _| sources.iter().copied().all(&is_known));
+        let is_whole = |pair: &Pair| pair.sources.into_iter().all(&is_known);
+        let lone = self.pairs.extract_if(.., |it| !is_whole(it)).chain(self.lone_pair.take());
+        self.lone_pair = lone.filter(|it| it.sources.into_iter().any(&is_known)).reduce(|it, _| it);
+        self.lookalikes.take_if(|it| !is_whole(it));
         let is_used =
             |it: &Alias| self.sources.values().any(|source| source.has(&it.name, &it.from));
         self.aliases.retain(is_used);
@@ -163,10 +146,26 @@ impl LabelWatch {
         &self.aliases
     }
 
-    /// Returns the labels that are the only difference between the series of two sources.
-    pub fn differing_labels(&self, one: SourceId, other: SourceId) -> Vec<String> {
-        let differences = self.pair(one, other).into_iter().flat_map(|pair| &pair.differences);
-        differences.map(|it| String::from_utf8_lossy(&it.name).into_owned()).collect()
+    /// Stops naming the label of a source that has no replica any more.
+    pub fn forget_lone_pairs(&mut self) {
+        self.lone_pair = None;
+    }
+
+    /// Returns the note that names an unlisted label in which a source of this seat differs from another.
+    pub fn note(
+        &self,
+        seat: GroupId,
+        seat_of: impl Fn(SourceId) -> Option<GroupId>,
+    ) -> Option<ReplicaNote> {
+        let seats = |pair: &Pair| pair.sources.map(&seat_of);
+        let mut pairs = self.pairs.iter().chain(&self.lone_pair);
+        if let Some(pair) = pairs.find(|it| seats(it).contains(&Some(seat))) {
+            return Some(ReplicaNote::labels(&pair.names[1], &pair.names[0], pair.labels()));
+        }
+        // Within one seat, only one of the two is stored.
+        let is_apart = |[one, other]: [_; 2]| other == Some(seat) && one != other;
+        let pair = self.lookalikes.as_ref().filter(|it| is_apart(seats(it)))?;
+        Some(ReplicaNote::lookalikes(&pair.names[0], &pair.names[1], pair.labels()))
     }
 
     /// True if the source differs from another by a replica label that is not configured.
@@ -196,62 +195,60 @@ impl LabelWatch {
         self.pairs.iter().find(|pair| pair.sources == [one, other] || pair.sources == [other, one])
     }
 
-    fn find_pairs(&mut self, source: SourceId, reading: &Reading, context: &WatchContext<'_>) {
+    fn find_pairs(&mut self, source: SourceId, context: &WatchContext<'_>) {
         let others = self.sources.keys().filter(|other| **other != source).take(COMPARED_MAX);
         for other in others.copied().collect::<Vec<_>>() {
-            if self.pair(source, other).is_some() {
-                continue;
-            }
             let mut sources = [source, other];
             sources.sort_by_key(|source| self.sources[source].seniority);
+            if self.pair(source, other).is_some()
+                || self.find_plain_replicas([source, other], context)
+            {
+                continue;
+            }
             let all = differences(sources.map(|source| &self.sources[&source]));
             // With few examples a target label looks constant too, so try each label alone first.
             let together = Some(&all[..]).filter(|all| all.len() > 1);
             let mut tried = all.chunks(1).chain(together);
             let Some(found) = tried.find(|it| self.is_pair(sources, it, context)) else { continue };
-            let is_by_targets = !are_meant_as_pair(sources, found, context);
-            let pair =
-                Pair { sources, differences: found.to_vec(), is_by_targets, since: context.now };
-            if !is_by_targets
-                || self.compare_totals(&pair, (source, reading), context).allows_pair()
-            {
+            let names = sources.map(|it| (context.name)(it).unwrap_or_default());
+            let pair = Pair { sources, names, differences: found.to_vec() };
+            if self.are_meant_as_pair(sources, found, context) {
                 found.iter().for_each(|difference| self.add_alias(difference));
                 self.pairs.push(pair);
+            } else {
+                self.lookalikes.get_or_insert(pair);
             }
         }
     }
 
-    /// Compares the counters among a request's examples with those of the pair's other source.
-    fn compare_totals(
+    /// Returns whether another source sends most of a source's latest examples as they are.
+    fn find_plain_replicas(
         &mut self,
-        pair: &Pair,
-        (source, reading): (SourceId, &Reading),
+        [own, other]: [SourceId; 2],
         context: &WatchContext<'_>,
-    ) -> Agreement {
-        let other = usize::from(pair.sources[0] == source);
-        let changes =
-            Vec::from_iter(pair.differences.iter().map(|it| (&*it.name, &*it.values[other])));
-        let agreement = self.agreements.entry(pair.sources).or_default();
-        for (place, example) in reading.examples.iter().filter(|it| has_remote_target(&it.1)) {
-            let own = reading
-                .samples
-                .get(*place as usize)
-                .filter(|it| (it.role, it.kind) == (Role::Counter, Kind::Value));
-            let twin = identity(example, &changes, &self.aliases, context.hasher);
-            if let Some((own, (total, _))) = own.zip((context.counter)(twin)) {
-                agreement.on_totals(own.value.get(), total);
-            }
+    ) -> bool {
+        let examples = self.sources[&own].requests.back().into_iter().flatten();
+        let is_sent =
+            |it: &LabelSet| (context.sends)(other, identity(it, &[], &[], context.hasher));
+        let are_replicas = percent(examples, is_sent) > 50;
+        for source in [own, other].into_iter().filter(|_| are_replicas && self.aliases.is_empty()) {
+            self.sources.entry(source).and_modify(|it| it.has_had_plain_replica = true);
         }
-        *agreement
+        are_replicas
     }
 
-    /// Returns whether most counters that both sources of a pair send have different totals.
-    fn is_refuted(&self, pair: &Pair, context: &WatchContext<'_>) -> bool {
-        let watched = self.sources[&pair.sources[1]].counters.0.iter().copied();
-        let common = watched.filter(|series| (context.sends)(pair.sources[0], *series));
-        let votes =
-            common.filter_map(context.counter).map(|(_, differs)| if differs { 1 } else { -1 });
-        pair.is_by_targets && votes.sum::<i32>() > 0
+    /// Returns whether the operator has marked two sources as replicas, by a label's name or by
+    /// weights. A source that has had a replica with the same labels has its weight for that one: the
+    /// other source is of another cluster, or is that replica with a new label.
+    fn are_meant_as_pair(
+        &self,
+        sources: [SourceId; 2],
+        differences: &[Difference],
+        context: &WatchContext<'_>,
+    ) -> bool {
+        differences.iter().any(|it| has_usual_name(&it.name))
+            || (context.differ_in_weight)(sources)
+                && !sources.iter().any(|it| self.sources[it].has_had_plain_replica)
     }
 
     /// True if the other source sends half of one source's latest examples, once its label values
@@ -262,7 +259,7 @@ impl LabelWatch {
         differences: &[Difference],
         context: &WatchContext<'_>,
     ) -> bool {
-        let are_meant = are_meant_as_pair(sources, differences, context);
+        let are_meant = self.are_meant_as_pair(sources, differences, context);
         [(0, 1), (1, 0)].into_iter().any(|(own, other)| {
             let changes: Vec<_> =
                 differences.iter().map(|it| (&*it.name, &*it.values[other])).collect();
@@ -299,16 +296,15 @@ impl LabelWatch {
     /// Drops the pairs of this source that no longer look like replicas, and their aliases.
     fn dissolve_pairs(&mut self, source: SourceId, context: &WatchContext<'_>) {
         let is_wrong = |pair: &Pair| {
-            pair.sources.contains(&source)
-                && (!self.is_pair_still_valid(pair, context) || self.is_refuted(pair, context))
+            pair.sources.contains(&source) && !self.is_pair_still_valid(pair, context)
         };
         let (wrong, pairs): (Vec<Pair>, Vec<Pair>) = self.pairs.iter().cloned().partition(is_wrong);
-        for pair in &wrong {
-            if self.is_refuted(pair, context) {
-                self.agreements.entry(pair.sources).or_default().is_refuted = true;
-                self.refuted_since.get_or_insert(pair.since);
-            }
-        }
+        let has_changed = |pair: &Pair| {
+            let side = pair.sources.iter().position(|it| *it == source);
+            side.is_some_and(|it| !pair.is_kept_by(&self.sources[&source], it))
+        };
+        self.lone_pair.take_if(|it| has_changed(it));
+        self.lookalikes.take_if(|it| has_changed(it));
         let is_of = |pairs: &[Pair], alias: &Alias| {
             let mut differences = pairs.iter().flat_map(|pair| &pair.differences);
             differences.any(|it| it.name == alias.name && it.values.contains(&alias.from))
@@ -321,13 +317,7 @@ impl LabelWatch {
     /// shared, as is required within a seat.
     fn is_pair_still_valid(&self, pair: &Pair, context: &WatchContext<'_>) -> bool {
         let watched = pair.sources.map(|source| &self.sources[&source]);
-        let keeps_values = |(own, other): (usize, usize)| {
-            pair.differences.iter().all(|Difference { name, values }| {
-                let has_own = |example: &LabelSet| value_of(example, name) == &*values[own];
-                percent(watched[own].examples(), has_own) >= 50
-                    && (values[other].is_empty() || !watched[own].has(name, &values[other]))
-            })
-        };
+        let keeps_values = |(own, _): (usize, usize)| pair.is_kept_by(watched[own], own);
         let has_common = |(own, other): (usize, usize)| {
             let series = |example: &LabelSet| identity(example, &[], &self.aliases, context.hasher);
             percent(watched[own].examples(), |it| (context.sends)(pair.sources[other], series(it)))
@@ -339,6 +329,21 @@ impl LabelWatch {
         });
         let sides = [(0, 1), (1, 0)];
         sides.into_iter().all(keeps_values) && (!can_tell || sides.into_iter().any(has_common))
+    }
+}
+
+impl Pair {
+    fn labels(&self) -> Vec<String> {
+        self.differences.iter().map(|it| String::from_utf8_lossy(&it.name).into_owned()).collect()
+    }
+
+    /// Returns whether the source on this side still has its own label values, and not the other's.
+    fn is_kept_by(&self, source: &WatchedSource, side: usize) -> bool {
+        self.differences.iter().all(|Difference { name, values }| {
+            let has_own = |example: &LabelSet| value_of(example, name) == &*values[side];
+            percent(source.examples(), has_own) >= 50
+                && (values[1 - side].is_empty() || !source.has(name, &values[1 - side]))
+        })
     }
 }
 
@@ -354,9 +359,8 @@ struct WatchedSource {
     studied_at: Millis,
     /// The start of the current [`WINDOW`], and the number of requests sampled in it.
     window: (Millis, usize),
-    /// Labels with one value in three quarters of the examples. A scraped series may have another
-    /// value.
-    constants: Vec<(Text, Text)>,
+    /// Caches [`WatchedSource::constants`], which a healthy pair never needs.
+    constants: OnceCell<Vec<(Text, Text)>>,
     /// For each of the [`PAIR_LABELS`]: one request had several values, so targets or exporters set
     /// the label.
     was_mixed: [bool; PAIR_LABELS.len()],
@@ -364,7 +368,8 @@ struct WatchedSource {
     pair_label: Option<&'static str>,
     /// The source sends each series under several values of this label.
     repeating_label: Option<String>,
-    counters: WatchedCounters,
+    /// Another source has sent its series with the very same labels.
+    has_had_plain_replica: bool,
 }
 
 impl WatchedSource {
@@ -398,13 +403,18 @@ impl WatchedSource {
         self.window.1 += 1;
         let is_due = is_young || now.since(self.studied_at) >= STUDY_INTERVAL;
         if is_due {
-            self.studied_at = now;
+            (self.studied_at, self.constants) = (now, OnceCell::new());
         }
         is_due
     }
 
-    /// Finds the labels in which the source may differ from its replica.
-    fn find_constants(&mut self) {
+    /// Returns the labels in which the source may differ from its replica: those with one value in
+    /// three quarters of the examples. A scraped series may have another value.
+    fn constants(&self) -> &[(Text, Text)] {
+        self.constants.get_or_init(|| self.find_constants())
+    }
+
+    fn find_constants(&self) -> Vec<(Text, Text)> {
         let mut counts: BTreeMap<(&[u8], &[u8]), usize> = BTreeMap::new();
         // A repeated series says nothing new about its labels.
         let series: HashSet<&LabelSet> = self.examples().collect();
@@ -414,8 +424,7 @@ impl WatchedSource {
         counts.retain(|(name, _), count| {
             !TARGET_LABELS.contains(name) && *count * 4 >= series.len() * 3
         });
-        self.constants =
-            counts.keys().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+        counts.keys().map(|(name, value)| ((*name).into(), (*value).into())).collect()
     }
 
     /// Looks for labels that show several senders behind the source. `sends_with` returns whether
@@ -488,18 +497,9 @@ impl WatchedSource {
 
     /// The constant value of a label, which is empty if no example has the label.
     fn constant(&self, name: &[u8]) -> Option<&[u8]> {
-        let constant = self.constants.iter().find(|it| *it.0 == *name).map(|it| &*it.1);
+        let constant = self.constants().iter().find(|it| *it.0 == *name).map(|it| &*it.1);
         constant.or_else(|| self.examples().all(|it| value_of(it, name).is_empty()).then_some(&[]))
     }
-}
-
-/// Returns whether the operator has marked two sources as replicas, by weights or by a label's name.
-fn are_meant_as_pair(
-    sources: [SourceId; 2],
-    differences: &[Difference],
-    context: &WatchContext<'_>,
-) -> bool {
-    (context.differ_in_weight)(sources) || differences.iter().any(|it| has_usual_name(&it.name))
 }
 
 fn has_usual_name(label: &[u8]) -> bool {
@@ -507,7 +507,8 @@ fn has_usual_name(label: &[u8]) -> bool {
 }
 
 fn has_remote_target(example: &LabelSet) -> bool {
-    is_remote(value_of(example, b"instance"))
+    let instance = value_of(example, b"instance");
+    !instance.is_empty() && !is_loopback(instance)
 }
 
 /// Labels that are constant in both sources, with a value that the other source never shows.
@@ -517,7 +518,7 @@ fn differences(sources: [&WatchedSource; 2]) -> Vec<Difference> {
         return Vec::new();
     }
     let mut names: Vec<&Text> =
-        sources.iter().flat_map(|it| &it.constants).map(|it| &it.0).collect();
+        sources.iter().flat_map(|it| it.constants()).map(|it| &it.0).collect();
     names.sort_unstable();
     names.dedup();
     let difference = |name: &Text| {
@@ -592,7 +593,6 @@ mod tests {
         watch: LabelWatch,
         reader: SampleReader,
         sent: HashSet<(SourceId, SeriesId)>,
-        has_replica_labels: bool,
         has_weights: bool,
         /// The label that tells the series of one source apart.
         target_label: &'static str,
@@ -605,11 +605,15 @@ mod tests {
                 watch: LabelWatch::default(),
                 reader: SampleReader::new(SeriesHasher::new(7)),
                 sent: HashSet::new(),
-                has_replica_labels: false,
-                has_weights: false,
+                has_weights: true,
                 target_label: "instance",
                 now: Millis(0),
             }
+        }
+
+        /// Returns the note of the seat of `B`, if `A` is in another seat or in the same.
+        fn note(&self, seat_of_a: u64) -> Option<ReplicaNote> {
+            self.watch.note(GroupId(0), |it| Some(GroupId(if it == A { seat_of_a } else { 0 })))
         }
 
         /// Sends one request a second later: each of the `targets` under each of the label sets.
@@ -636,9 +640,8 @@ mod tests {
             let context = WatchContext {
                 hasher: &SeriesHasher::new(7),
                 sends: &|source, series| self.sent.contains(&(source, series)),
-                counter: &|_| None,
                 differ_in_weight: &|_| self.has_weights,
-                has_replica_labels: self.has_replica_labels,
+                name: &|source| Some(source.0.to_string().into()),
                 now: self.now,
             };
             self.watch.on_request(source, &reading, &context);
@@ -657,11 +660,15 @@ mod tests {
         for _ in 0..40 {
             assert!([(A, "a"), (B, "b"), (C, "c")].iter().all(|it| push(it.0, it.1) == series));
         }
-        assert_eq!(group.watch.differing_labels(C, B), ["r"]);
+        assert_eq!(group.watch.pair(C, B).map(Pair::labels), Some(vec!["r".into()]));
         assert!(group.watch.has_unnamed_label(A) && group.watch.has_unnamed_label(B));
         group.watch.retain(|source| source == B);
         assert_eq!(group.push(B, &[&[("cluster", "eu"), ("r", "b")]], 0..50), series);
         assert_eq!((group.watch.aliases().len(), group.watch.has_unnamed_label(B)), (1, false));
+        let fault = ReplicaNote::labels("2", "7", vec!["r".into()]);
+        assert_eq!(group.note(0), Some(fault), "the label is named after a failover too");
+        (0..REQUESTS_MAX * 2).for_each(|_| _ = group.push(B, &[&[("cluster", "eu")]], 0..50));
+        assert_eq!(group.note(0), None, "it is listed, and so removed");
         group.watch.retain(|_| false);
         assert_eq!(group.watch.aliases(), []);
     }
@@ -677,19 +684,42 @@ mod tests {
             let mut group = Group::new();
             let mut round = || group.push(A, &[a], 0..50) == group.push(B, &[b], 0..50);
             assert!(!round() && (0..30).all(|_| round()));
-            assert_eq!(group.watch.differing_labels(A, B), names);
+            assert_eq!(group.watch.pair(A, B).map(Pair::labels).unwrap_or_default(), names);
         }
     }
 
     #[test]
-    fn shards_jobs_and_groups_with_named_labels_get_no_alias() {
-        for (name, targets, has_replica_labels) in
-            [("r", 50..99, false), ("job", 0..50, false), ("r", 0..50, true)]
-        {
-            let mut group = Group { has_replica_labels, ..Group::new() };
+    fn shards_and_jobs_get_no_alias() {
+        for (name, targets) in [("r", 50..99), ("job", 0..50)] {
+            let mut group = Group::new();
             group.push(A, &[&[(name, "a")]], 0..50);
             group.push(B, &[&[(name, "b")]], targets);
             assert_eq!(group.watch.aliases(), []);
+        }
+    }
+
+    #[test]
+    fn senders_that_only_have_the_same_targets_are_all_stored_and_a_note_names_their_label() {
+        let mut group = Group { has_weights: false, ..Group::new() };
+        let mut round = || {
+            group.push(A, &[&[("site", "a")]], 0..50) == group.push(B, &[&[("site", "b")]], 0..50)
+        };
+        assert!((0..30).all(|_| !round()));
+        let note = ReplicaNote::lookalikes("7", "2", vec!["site".into()]);
+        assert_eq!([0, 1].map(|it| group.note(it)), [None, Some(note)]);
+    }
+
+    #[test]
+    fn weights_pair_no_source_with_a_new_label_or_of_another_cluster() {
+        for (source, label) in [(B, ("team", "shop")), (C, ("cluster", "us"))] {
+            let mut group = Group::new();
+            [A, B].into_iter().for_each(|it| _ = group.push(it, &[&[("cluster", "eu")]], 0..50));
+            for _ in 0..40 {
+                let own = [("cluster", "eu"), label];
+                group.push(source, &[&own[usize::from(source == C)..]], 0..50);
+                group.push(A, &[&[("cluster", "eu")]], 0..50);
+            }
+            assert_eq!(group.watch.aliases(), [], "{label:?}");
         }
     }
 

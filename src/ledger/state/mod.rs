@@ -18,7 +18,6 @@ pub mod pairing;
 pub mod progress;
 pub mod rate_limit;
 pub mod retries;
-pub mod same_targets;
 pub mod scrapes;
 pub mod series;
 pub mod sources;

@@ -31,8 +31,6 @@ const THROTTLED_MESSAGE: &str =
     "the storage answered 429 (rate limit), and their sender does not retry that";
 const REFUSED_MESSAGE: &str = "the storage kept answering 5xx or 429 to these samples of a standby, \
                                while it accepted the promoted replica's";
-const REFUTED_MESSAGE: &str = "sources whose targets have the same names were taken for replicas \
-                               until their counters disagreed: set --replica-labels to end such guesses";
 
 impl LedgerDriver {
     /// Updates the reports. Call this once a second.
@@ -51,7 +49,6 @@ impl LedgerDriver {
         self.report_refused();
         self.record_silence_as_loss(at);
         self.report_silent_seats(at);
-        self.report_refuted_pair(at);
         self.report_undelivered(at.unix_now);
         self.report_losses(at.unix_now);
     }
@@ -168,17 +165,6 @@ impl LedgerDriver {
             if !timeline.has(&source.name_without_port, activity, now) {
                 Arc::make_mut(timeline).add(&source.name_without_port, activity, now);
             }
-        }
-    }
-
-    /// Lists the time in which two machines were taken for replicas, and only one was stored.
-    fn report_refuted_pair(&mut self, at: Moment) {
-        if let Some(since) =
-            self.labels.take_refuted().filter(|_| self.ledger.role() == LedgerRole::Leads)
-        {
-            let loss = Loss::new(LossCause::Dropped, REFUTED_MESSAGE.into(), at.unix_now);
-            let (group, from) = (Some(self.group.name.labels()), at.unix_at(since));
-            self.context.losses.add_uncounted(Loss { group, from, ..loss });
         }
     }
 

@@ -329,6 +329,7 @@ impl LedgerDriver {
         // Under load a request is always in flight, so the table is freed a little later.
         if self.published.is_unread.load(Ordering::Relaxed) && self.bodies.is_empty() {
             (self.alerts, self.parses_bodies_since) = Default::default();
+            self.labels.forget_lone_pairs();
             if self.ledger.series() > 0 {
                 self.ledger.forget_series();
             }
