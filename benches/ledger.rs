@@ -119,6 +119,7 @@ impl Pair {
             seat: 0,
             is_live: true,
             defers_to_preferred: false,
+            sender: Default::default(),
         };
         ledger.on_election(&[0, 1].map(ranked));
         let reader =

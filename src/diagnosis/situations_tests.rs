@@ -165,6 +165,16 @@ impl Snapshot {
             Arc::new([(A, SourceSurvey { targets, ..SourceSurvey::default() })].into());
     }
 
+    /// Gives each source so many targets, of which the other lacks two.
+    fn differ_both_ways(&mut self, reached: usize) {
+        self.lack(TargetProblem::Absent, false);
+        let surveys = Arc::make_mut(&mut self.ledger().survey);
+        for source in [A, B] {
+            let targets = &mut surveys.entry(source).or_default().targets;
+            (targets.reached, targets.lacking) = (reached, [0, 2, 0, 0]);
+        }
+    }
+
     /// Loses `b` at this second, five seconds after its last request, and forgets it.
     fn lose_standby(&mut self, at: u64) {
         let last_heard = [("b".to_owned(), unix(at - 5))].into();
@@ -372,9 +382,12 @@ const SITUATIONS: &[Situation] = &[
     ("each replica has a target that the other lacks", |it| {
         it.lack(TargetProblem::Unreachable, false);
         let surveys = Arc::make_mut(&mut it.ledger().survey);
-        surveys.entry(A).or_default().targets.lacking = [1, 1, 0];
-        surveys.entry(B).or_default().targets.lacking = [0, 1, 0];
+        surveys.entry(A).or_default().targets.lacking = [1, 1, 0, 0];
+        surveys.entry(B).or_default().targets.lacking = [0, 1, 0, 0];
     }, "replica 'a' in group 'g' is missing targets", &["!fills in"]),
+    ("a pair differs both ways in a few targets", |it| it.differ_both_ways(8),
+        "replica 'a' in group 'g' is missing targets", &["sums count it twice"]),
+    ("agents divide their targets", |it| it.differ_both_ways(4), WELL, &["!incident"]),
     ("a new shard is not counted yet", |it| { it.lack(TargetProblem::Absent, false); it.seat().sources[1].is_unplaced = true },
         WELL, &["!incident"]),
     ("a new leader has not had each replica's scrapes yet", |it| { it.lack(TargetProblem::Absent, false); it.seat().followed_at = Some(second(NOW - 2)) },

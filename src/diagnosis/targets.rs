@@ -30,10 +30,19 @@ pub struct Lack<'s> {
     pub text: String,
     /// The most affected targets, as examples.
     pub worst: Vec<&'s ProblemTarget>,
-    /// The replicas seem to shard their targets on purpose.
-    is_intended: bool,
-    /// Where each replica has targets that the other lacks, one may have replaced another, and is not filled in.
-    is_filled: bool,
+    effect: Effect,
+}
+
+/// What a lack means for the stored data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    Filled,
+    /// The senders seem to divide their targets on purpose.
+    Intended,
+    /// Each replica has targets that the other lacks, and those may be the same ones.
+    BothStored,
+    /// The replicas have the targets under different labels.
+    OneFormStored,
 }
 
 /// Lists the lacks of each source of a seat. `name_of` returns `None` for a source of another seat.
@@ -45,34 +54,43 @@ pub fn lacks(
     let targets = |count: usize| counted(count as u64, "target");
     let mut all = Vec::new();
     for (id, survey) in surveys.iter().filter(|(_, it)| !it.targets.worst.is_empty()) {
-        let TargetCount { lacking: [unreachable, absent, unsteady], worst, .. } = &survey.targets;
+        let TargetCount { lacking: [unreachable, absent, relabelled, unsteady], worst, reached } =
+            &survey.targets;
         let Some((own, other)) = name(*id).zip(name(worst[0].healthy_source)) else { continue };
-        let (now_and_then, lacked): (Vec<_>, _) =
-            worst.iter().partition(|it| it.lack == TargetProblem::Unsteady);
+        let with = |problems: &[TargetProblem]| {
+            Vec::from_iter(worst.iter().filter(|it| problems.contains(&it.lack)))
+        };
+        let lacked = with(&[TargetProblem::Unreachable, TargetProblem::Absent]);
         if !lacked.is_empty() {
             let holders = match lacked.iter().all(|it| it.healthy_source == worst[0].healthy_source)
             {
                 true => format!("'{other}' has"),
                 false => "other replicas have".to_owned(),
             };
-            // Agents that shard their targets each lack some of the others' targets on purpose.
-            let lacks_too = surveys
-                .get(&worst[0].healthy_source)
-                .is_some_and(|it| it.targets.lacking[TargetProblem::Absent as usize] > 0);
+            let of_other = surveys.get(&worst[0].healthy_source);
+            let only_own =
+                of_other.map_or(0, |it| it.targets.lacking[TargetProblem::Absent as usize]);
+            // Agents that divide their targets have half of them in common at most, and a pair nearly all.
+            let is_pair = reached.saturating_sub(only_own) >= 2 * only_own.max(*absent);
+            let effect = match only_own.min(*absent) {
+                0 => Effect::Filled,
+                _ if !is_pair && *unreachable == 0 => Effect::Intended,
+                _ => Effect::BothStored,
+            };
             let text = format!("{holders} {} that '{own}' lacks", targets(unreachable + absent));
-            let is_intended = *unreachable == 0 && lacks_too;
-            let is_filled = *absent == 0 || !lacks_too;
-            all.push(Lack { source: own.clone(), text, worst: lacked, is_intended, is_filled });
+            all.push(Lack { source: own.clone(), text, worst: lacked, effect });
+        }
+        // Both replicas have this problem, and one of them names it.
+        if *relabelled > 0 && *id > worst[0].healthy_source {
+            let text =
+                format!("'{own}' has other labels than '{other}' at {}", targets(*relabelled));
+            let (worst, effect) = (with(&[TargetProblem::OtherLabels]), Effect::OneFormStored);
+            all.push(Lack { source: own.clone(), text, worst, effect });
         }
         if *unsteady > 0 {
             let text = format!("standbys keep filling in for '{own}' at {}", targets(*unsteady));
-            all.push(Lack {
-                source: own,
-                text,
-                worst: now_and_then,
-                is_intended: false,
-                is_filled: true,
-            });
+            let (worst, effect) = (with(&[TargetProblem::Unsteady]), Effect::Filled);
+            all.push(Lack { source: own, text, worst, effect });
         }
     }
     all
@@ -83,6 +101,7 @@ pub fn reason(lack: TargetProblem) -> &'static str {
     match lack {
         TargetProblem::Unreachable => "unreachable",
         TargetProblem::Absent => "not scraped",
+        TargetProblem::OtherLabels => "labelled differently",
         TargetProblem::Unsteady => "missed now and then",
     }
 }
@@ -103,7 +122,7 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
     let newcomers =
         live().filter(|it| it.live_since.is_some_and(|it| time.now.since(it) < RESHARD_MAX));
     let is_resharding = live().count() > 2 && newcomers.count() > 0;
-    let sentence = |Lack { source, text, worst, is_filled, .. }| {
+    let sentence = |Lack { source, text, worst, effect }| {
         let named = worst.iter().filter(|it| it.name.is_some()).take(2);
         let mut named = Vec::from_iter(named.map(target));
         named.extend(worst.first().filter(|_| named.is_empty()).map(target));
@@ -112,10 +131,21 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
         let is_unsteady = worst.iter().all(|it| it.lack == TargetProblem::Unsteady);
         let is_chance = worst.iter().all(|it| it.may_be_chance);
         let severity = if is_chance || is_resharding { Severity::Note } else { Severity::Wrong };
-        let mut found = Kind::LackingTargets.found(text).of("replica", &source).aspect(is_unsteady);
-        if is_filled {
-            found.remedy += " Another replica fills in meanwhile.";
-        }
+        let kind =
+            if effect == Effect::OneFormStored { Kind::OddReplica } else { Kind::LackingTargets };
+        let mut found = kind.found(text).of("replica", &source).aspect(is_unsteady);
+        found.remedy += match effect {
+            Effect::Filled => " Another replica fills in meanwhile.",
+            Effect::Intended => "",
+            Effect::BothStored => {
+                " Each replica has targets that the other lacks, and all are stored. If one target has \
+                 two names, sums count it twice: give it the same job and instance on both."
+            }
+            Effect::OneFormStored => {
+                " Only the promoted replica's labels are stored, and no replica fills in for it at \
+                 these targets. If the two are no replicas, give each its own highlander_group."
+            }
+        };
         // A failed scrape is the replica's own word. Neither a new shard nor an outage explains it.
         if worst.iter().any(|it| it.lack == TargetProblem::Unreachable) {
             return Finding { severity, ..found };
@@ -125,5 +155,5 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
         Finding { severity, timing, ..found.unless_outage() }
     };
     let all = lacks(&seat.ledger.survey, |id| Some(seat.source(id)?.name.to_string()));
-    all.into_iter().filter(|it| !it.is_intended).map(sentence).collect()
+    all.into_iter().filter(|it| it.effect != Effect::Intended).map(sentence).collect()
 }

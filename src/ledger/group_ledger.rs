@@ -47,7 +47,7 @@ use crate::ledger::state::intervals::PackedInterval;
 use crate::ledger::state::link::{Link, RequestIndex, SeriesIndex};
 use crate::ledger::state::outage::Outage;
 use crate::ledger::state::overlap::OverlapCount;
-use crate::ledger::state::pairing::MOVE_MS_MAX;
+use crate::ledger::state::pairing::{CommonTargets, MOVE_MS_MAX};
 use crate::ledger::state::progress::Tail;
 use crate::ledger::state::rate_limit::RateLimit;
 use crate::ledger::state::retries::Fingerprint;
@@ -335,7 +335,7 @@ impl GroupLedger {
     /// Updates the ranks from all sources that the election knows, best first. Call this on every
     /// change, and before a source's first request.
     pub fn on_election(&mut self, ranked: &[RankedSource]) {
-        let seats = self.sources.on_election(ranked);
+        let seats = self.sources.on_election(ranked, self.present);
         let held = self.held.iter().filter(|(_, it)| seats.contains(&self.sources[it.source].seat));
         for index in Vec::from_iter(held.map(|it| it.0)) {
             self.held[index].is_handed_over = true;
@@ -702,10 +702,19 @@ impl GroupLedger {
             .is_some_and(|it| !it.is_marker())
     }
 
-    /// Returns a counter's last value, and whether its sources have different totals.
-    pub fn counter(&self, series: SeriesId) -> Option<(f64, bool)> {
-        let index = self.table.find(series)?;
-        Some((self.counters.total(index)?, self.counters.is_per_replica(index)))
+    /// Returns the percentage of the smaller source's targets that both scrape, under any labels.
+    /// `None` unless the two have at some time sent the same series.
+    pub fn common_targets_percent(&self, one: SourceId, other: SourceId) -> Option<usize> {
+        let (one, other) = self.sources.slot_of(one).zip(self.sources.slot_of(other))?;
+        let count = || CommonTargets::count(self.targets.iter(), &self.sources, [one, other]);
+        self.sources.were_replicas(one, other).then(|| count().percent())
+    }
+
+    /// Records that another process has found a source to be the standby of another.
+    pub fn on_recorded_replicas(&mut self, standby: SourceId, promoted: SourceId) {
+        if let Some(standby) = self.sources.slot_of(standby) {
+            self.sources[standby].recorded_replica = self.sources.slot_of(promoted);
+        }
     }
 
     /// Returns whether a source has sent any `up`.

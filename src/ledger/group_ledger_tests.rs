@@ -113,8 +113,13 @@ impl Scene {
     }
 
     fn elect(&mut self, [a, b]: [bool; 2]) {
-        let source =
-            |id, is_live| RankedSource { id, seat: 0, is_live, defers_to_preferred: false };
+        let source = |id, is_live| RankedSource {
+            id,
+            seat: 0,
+            is_live,
+            defers_to_preferred: false,
+            sender: Default::default(),
+        };
         self.ledger.on_election(&[source(A, a), source(B, b)]);
     }
 
@@ -300,6 +305,7 @@ fn denied_samples_wait_long_only_while_no_replica_is_there_to_fill_in() {
         seat: 0,
         is_live: true,
         defers_to_preferred: false,
+        sender: Default::default(),
     }]);
     assert_eq!(scene.ledger.denial_timeout(&batch), DenialTimeout::None);
 }
@@ -308,7 +314,13 @@ fn denied_samples_wait_long_only_while_no_replica_is_there_to_fill_in() {
 fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
     for last_scrape in 33..48 {
         let mut scene = Scene::empty();
-        let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
+        let source = |id| RankedSource {
+            id,
+            seat: 0,
+            is_live: true,
+            defers_to_preferred: false,
+            sender: Default::default(),
+        };
         scene.ledger.on_election(&[B, A].map(source));
         for sample in [alert(0), alert(16), alert(32), up(last_scrape)] {
             scene.deliver(B, &[sample]);
@@ -515,6 +527,7 @@ fn a_series_that_has_ended_while_the_standby_was_away_is_not_stored_again_from_i
         seat: 0,
         is_live: true,
         defers_to_preferred: false,
+        sender: Default::default(),
     }]);
     for second in (48..7_200).step_by(16) {
         scene.deliver(A, &[sample(if second < 100 { 7 } else { 8 }, second)]);
@@ -703,7 +716,13 @@ fn a_counter_of_its_own_is_never_held_and_goes_on_a_window_after_a_failover() {
     let (mut scene, value) = (Scene::empty(), |it, second| second + 5e3 * f64::from(it == B));
     scene.play_counter(0..10, 0..0, value);
     scene.ledger.set_present(UnixMillis(160_000));
-    let source = |id| RankedSource { id, seat: 0, is_live: id == B, defers_to_preferred: false };
+    let source = |id| RankedSource {
+        id,
+        seat: 0,
+        is_live: id == B,
+        defers_to_preferred: false,
+        sender: Default::default(),
+    };
     scene.ledger.on_election(&[B, A].map(source));
     scene.play_counter(10..13, 0..99, value);
     assert_eq!((scene.counts(B).stored, scene.ledger.holds_nothing()), (0, true));
@@ -952,7 +971,13 @@ fn a_shard_that_catches_up_last_is_awaited_though_it_has_only_times_of_their_own
 fn a_standbys_scrape_that_is_not_stored_does_not_cover_a_third_replicas() {
     const C: SourceId = SourceId(3);
     let mut scene = Scene::empty();
-    let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
+    let source = |id| RankedSource {
+        id,
+        seat: 0,
+        is_live: true,
+        defers_to_preferred: false,
+        sender: Default::default(),
+    };
     let scrape = |second| [up(second), scraped(7, second)];
     scene.ledger.on_election(&[A, B, C].map(source));
     for round in 0..5 {
@@ -1189,7 +1214,7 @@ fn a_new_external_label_makes_a_target_lacked_only_if_it_stays_with_one_replica(
                 let series = SeriesId(if *round < change { 1 } else { 2 });
                 scene.deliver(source, &[Sample { series, ..up(16 * round + offset) }]);
             }
-            scene.ledger.survey().values().any(|it| it.targets.lacking != [0; 3])
+            scene.ledger.survey().values().any(|it| it.targets.lacking != [0; 4])
         });
         assert_eq!(first, expected, "{changes:?}");
     }
@@ -1202,7 +1227,7 @@ fn a_new_external_label_on_a_replica_that_pushes_later_makes_no_target_lacked() 
         for (source, change, offset) in [(B, 99, 4), (A, 6, 0)] {
             let series = SeriesId(if round < change { 1 } else { 2 });
             scene.deliver(source, &[Sample { series, ..up(16 * round + offset) }]);
-            let is_lacked = scene.ledger.survey().values().any(|it| it.targets.lacking != [0; 3]);
+            let is_lacked = scene.ledger.survey().values().any(|it| it.targets.lacking != [0; 4]);
             assert!(!is_lacked, "round {round}");
         }
     }
@@ -1229,7 +1254,7 @@ fn a_target_that_is_filled_in_for_minute_after_minute_is_unsteady_until_that_end
     let mut scene = Scene::empty();
     let kind = |round| if round % 4 == 3 && round < 20 { Kind::Down } else { Kind::Value };
     let unsteady =
-        |round: &i64| scene.play_targets(*round, Some(kind(*round))).lacking == [0, 0, 1];
+        |round: &i64| scene.play_targets(*round, Some(kind(*round))).lacking == [0, 0, 0, 1];
     let rounds: Vec<i64> = (0..40).filter(unsteady).collect();
     // The third fill is in round 11, and the last in round 19.
     assert!(rounds.contains(&13) && rounds.contains(&20), "{rounds:?}");
@@ -1248,6 +1273,7 @@ fn neither_restarts_nor_counters_that_stay_with_the_former_source_make_a_target_
                 seat: 0,
                 is_live: true,
                 defers_to_preferred: false,
+                sender: Default::default(),
             }));
             for (source, second, total) in [(A, 16 * round, 0), (B, 16 * round + 4, 5_000)] {
                 let value = RoughValue::of_bits(((total + round) as f64).to_bits());
@@ -1258,7 +1284,7 @@ fn neither_restarts_nor_counters_that_stay_with_the_former_source_make_a_target_
                     false => scene.deliver(source, &[counter, up(second)]),
                 };
             }
-            assert_eq!(scene.ledger.survey()[&A].targets.lacking[2], 0, "{has_restarts} {round}");
+            assert_eq!(scene.ledger.survey()[&A].targets.lacking[3], 0, "{has_restarts} {round}");
         }
         assert!(scene.counts(B).filled > 3, "{has_restarts}");
     }
@@ -1524,7 +1550,13 @@ fn a_rule_with_an_offset_waits_behind_its_gap_long_after_its_sources_last_scrape
 #[test]
 fn a_series_follows_its_up_to_a_third_replica_at_the_very_end_of_the_round() {
     let (mut scene, c) = (Scene::empty(), SourceId(3));
-    let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
+    let source = |id| RankedSource {
+        id,
+        seat: 0,
+        is_live: true,
+        defers_to_preferred: false,
+        sender: Default::default(),
+    };
     scene.ledger.on_election(&[A, B, c].map(source));
     for (source, second) in
         [0, 16, 32].into_iter().flat_map(|it| [(A, it), (c, it + 7), (B, it + 8)])
@@ -1564,7 +1596,13 @@ fn alert(second: i64) -> Sample {
 /// Ten rounds, in the first three of which `b` is promoted. `a` sends only its `up`.
 fn scene_of_b_promoted_first(request_of_b: impl Fn(i64) -> Vec<Sample>) -> Scene {
     let mut scene = Scene::empty();
-    let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
+    let source = |id| RankedSource {
+        id,
+        seat: 0,
+        is_live: true,
+        defers_to_preferred: false,
+        sender: Default::default(),
+    };
     scene.ledger.on_election(&[B, A].map(source));
     for second in (0..160).step_by(16) {
         scene.deliver(A, &[up(second)]);
@@ -1679,7 +1717,13 @@ fn a_scrape_that_one_shard_has_stored_before_a_promotion_is_stored_whole() {
     for second in [46, 52] {
         let mut scene = scraped_scene(OutOfOrder::Refused);
         scene.deliver(A, &[up(48)]);
-        let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
+        let source = |id| RankedSource {
+            id,
+            seat: 0,
+            is_live: true,
+            defers_to_preferred: false,
+            sender: Default::default(),
+        };
         scene.ledger.on_election(&[B, A].map(source));
         scene.deliver(B, &[up(second), scraped(7, second)]);
         scene.deliver(A, &[scraped(7, 48)]);

@@ -60,7 +60,7 @@
 //! | How long does it wait? | [`rule::waits`], [`state::absence`], [`state::outage`] |
 //! | What ends the wait of the promoted source? | `group_ledger/overtaking.rs`, [`state::pacing`] |
 //! | Which scrapes has a source made? | [`state::scrapes`], [`state::targets`] |
-//! | Has a rollout reached only one replica? | [`state::pairing`] |
+//! | Has a rollout reached only one replica? | `rule/labels.rs`, [`state::pairing`] |
 //! | Which counters have a different total on each replica? | [`state::counters`] |
 //! | What is known of a series, and how is it found? | [`state::series`], [`state::table`] |
 //! | What is the interval of a series? | [`state::intervals`] |

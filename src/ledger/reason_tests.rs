@@ -8,6 +8,7 @@
 //! | `v`, `!`, `.` | is good, and has a value, a stale marker, or neither |
 //! | `F`, `f`, `_`, `#` | has failed, with a stale marker or without; is skipped; the replica sends nothing at all |
 //! | `n`, `N` | is of another target in this one's place; with the stale markers of this one |
+//! | `x` | is of this target, under other labels |
 //! | `c`, `t`, `w` | has a counter of its own; an exporter's own timestamp; a value, and no `up` at all |
 //! | `u`, `o` | has a rule's result, which names no target; is a ruler's, which names the target and has no `up` |
 //! | `L` | also has the value of five rounds ago |
@@ -34,6 +35,7 @@ fn scrape(sign: u8, second: i64) -> Vec<Sample> {
         b'#' => return vec![],
         b'n' => vec![up_of(2)],
         b'N' => vec![marker(SERIES, second), marker(UP, second), up_of(2)],
+        b'x' => vec![value(SERIES + 1, second), Sample { series: SeriesId(9), ..up }],
         b'c' => vec![Sample { role: Role::Counter, value: total, ..own }, up],
         b't' => vec![value(SERIES, second / 16 * 16 - 1 - second / 16 * 5 % 7), up],
         b'w' => return vec![without_target(own)],
@@ -245,6 +247,14 @@ fn a_target_that_the_standby_discovers_first_begins_with_the_promoted_source() {
     let replica_b = "n v v v v";
     let is_stored = "- - - a a";
     check(Reason::ReplacedTarget, [replica_a, replica_b], is_stored);
+}
+
+#[test]
+fn a_target_that_the_promoted_source_has_under_other_labels_is_not_stored() {
+    let replica_a = "v x x x";
+    let replica_b = "v v v v";
+    let is_stored = "a - - -";
+    check(Reason::OtherLabels, [replica_a, replica_b], is_stored);
 }
 
 #[test]

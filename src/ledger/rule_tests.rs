@@ -16,6 +16,8 @@ use crate::ledger::state::sources::RankedSource;
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
+#[path = "labels_tests.rs"]
+mod labels;
 #[path = "reason_tests.rs"]
 mod reasons;
 
@@ -79,7 +81,13 @@ impl Pair {
             split: 0,
             refused: None,
         };
-        let source = |id| RankedSource { id, seat: 0, is_live: true, defers_to_preferred: false };
+        let source = |id| RankedSource {
+            id,
+            seat: 0,
+            is_live: true,
+            defers_to_preferred: false,
+            sender: Default::default(),
+        };
         pair.ledger.on_election(&[A, B].map(source));
         pair
     }
@@ -415,6 +423,7 @@ fn reshard(changes: [i64; 4], has_shard_label: bool, is_removed: bool) -> [usize
             seat: it as u32 / 2,
             is_live: true,
             defers_to_preferred: false,
+            sender: Default::default(),
         })));
         if place < 2 || place < 4 && !(is_removed && round >= EVENT) {
             let (shard, since) = (place as u64 / 2, round - changes[place]);
@@ -601,6 +610,7 @@ fn rolling_restart(back: Option<i64>, has_standby_failed: bool) -> Pair {
             seat: 0,
             is_live,
             defers_to_preferred: false,
+            sender: Default::default(),
         });
         ranked.sort_by_key(|it| !it.is_live);
         pair.ledger.on_election(&ranked);

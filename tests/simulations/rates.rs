@@ -26,6 +26,7 @@ const CEILINGS: &[(&str, [u64; 5])] = &[
     ("well promoted",          [    870,      30,       0,       0,   3_060]),
     ("relabelling",            [  1_570,       8,       4,       7,       0]),
     ("rollout",                [    202,       0,       0,      16,       0]),
+    ("other labels",           [     28,       0,       0,       6,  17_001]),
     ("long cut",               [  3_266,       0,       0,   5_610,       0]),
     ("born in a gap",          [  8_068,      16,       6,       0,       0]),
     ("series limit",           [ 54_456,       0,       0,       0,       0]),

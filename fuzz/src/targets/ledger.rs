@@ -48,8 +48,13 @@ fn run(uses_fast_path: bool, bytes: &[u8]) -> Vec<String> {
         coverage_min: 50,
         uses_fast_path,
     });
-    let source =
-        |id| RankedSource { id: SourceId(id), seat: 0, is_live: true, defers_to_preferred: false };
+    let source = |id| RankedSource {
+        id: SourceId(id),
+        seat: 0,
+        is_live: true,
+        defers_to_preferred: false,
+        sender: Default::default(),
+    };
     let mut ranked = [0, 1, 2].map(source);
     let mut times: [i64; SOURCES] = std::array::from_fn(|_| 1000 * choices.below(16) as i64);
     let (mut now, mut in_flight, mut done) = (Millis(0), Vec::<Batch>::new(), Vec::new());

@@ -195,6 +195,7 @@ impl GroupLedger {
     fn check_absence(&mut self, link: Link, role: Role, now: Millis) -> Option<()> {
         let (HeldSample { series, scope, time, .. }, source) =
             (self.held[link], self.held[link.request].source);
+        self.dealt_distance(link).is_none().then_some(())?;
         let series = &self.table[series];
         // A transferred table already names the samples that follow it.
         let before = match series.newest_of(source).filter(|it| it.time() < time) {
@@ -217,6 +218,16 @@ impl GroupLedger {
             }
         };
         is_away.then(|| self.note_absence(source, [before.time(), time], Some(interval), now))
+    }
+
+    /// Returns the distance from a gateway's sample to the one that another gateway got before it.
+    /// Only anonymous sources are taken for gateways.
+    fn dealt_distance(&self, link: Link) -> Option<i64> {
+        let (series, sample) = (&self.table[self.held[link].series], self.held.stamp(link));
+        let mut senders = [sample].into_iter().chain(series.newest());
+        senders
+            .all(|it| self.sources.is_anonymous(it.source()))
+            .then(|| series.dealt_distance(sample))?
     }
 
     /// Adds an accepted request to the ledger, and builds a batch of the samples to send at once.
@@ -541,13 +552,15 @@ impl GroupLedger {
         now: Millis,
     ) -> bool {
         let (index, stamp) = (self.held[link].series, self.held.stamp(link));
+        let dealt_distance = self.dealt_distance(link);
         let series = &mut self.table[index];
         let last = series.newest_of(stamp.source());
         let is_older = last.is_some_and(|it| it.time() > stamp.time());
         self.held[link].follows_value =
             is_older || last.map_or(series.has_all_senders(), |it| !it.is_marker());
         let before = series.estimator;
-        let old_interval = series.on_sample(stamp, timing, |source| self.sources.rank_of(source));
+        let old_interval =
+            series.on_sample(stamp, timing, dealt_distance, |source| self.sources.rank_of(source));
         let interval = series.estimator.interval_since(before, timing);
         // The distance between a series' first two samples is taken as its interval. If a shorter
         // distance follows, the first one was a gap, so record that gap now.

@@ -73,6 +73,10 @@ impl GroupLedger {
         let is_wanted = is_probe || is_in_the_way || self.has_overdue && is_before_gap(first);
         (is_wanted && !refused.is_some_and(is_own)).then_some(())?;
         let link = self.held.chain(first).find(|it| is_own(*it))?;
+        // It has waited as a standby's, and the rule passes it at once.
+        let is_left_out = self.held[link].state == State::Waiting
+            && self.rule(index, self.table[index].stored()).is_left_out_before_failover(link);
+        (link != first || !is_left_out).then_some(())?;
         let is_due = is_in_the_way || self.held[link.request].is_overdue && is_before_gap(link);
         let is_pausing = self.held[link].state.is_refused() && now < self.retry_due(link);
         (is_probe || is_due && !is_pausing).then_some(link)
@@ -101,6 +105,7 @@ impl GroupLedger {
             && self.sources.preferred_source(sample.source(), sample.time()) == sample.source()
             && !self.rule(index, stored).is_passed_by_owner(link)
             && !is_needless()
+            && !self.rule(index, stored).is_left_out_before_failover(link)
     }
 
     /// Returns an interval that is not too long. A series' distances may span gaps, or date from

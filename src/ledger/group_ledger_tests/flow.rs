@@ -82,7 +82,13 @@ fn a_standby_that_the_election_has_forgotten_does_not_count_as_promoted() {
     let mut scene = Scene::new(OutOfOrder::Refused);
     assert!(scene.push(B, 52).is_none() && scene.push(A, 64).is_none());
     let fill = scene.ledger.find_sample(B, SeriesId(7), None);
-    let only = RankedSource { id: A, seat: 0, is_live: true, defers_to_preferred: false };
+    let only = RankedSource {
+        id: A,
+        seat: 0,
+        is_live: true,
+        defers_to_preferred: false,
+        sender: Default::default(),
+    };
     scene.ledger.on_election(&[only]);
     run_picky(&mut scene, 84, |scene, it| scene.ledger.samples_of(it).next() == fill);
     assert!(scene.counts(A).stored == 4 + 20 && scene.ledger.holds_nothing());

@@ -169,7 +169,7 @@ impl Placement {
         let can_compare = promoted.is_none_or(|(_, it)| {
             it.newest_sample().is_some() && !is_undecided(it.id) && !is_held_up(it.id)
         });
-        if can_compare && self.place((seat, source), (group, ranking), context).is_some() {
+        if can_compare && self.place((seat, source), (group, ranking, ledger), context).is_some() {
             source.on_placed();
         } else {
             self.postponed_since.insert(id, since);
@@ -196,13 +196,17 @@ impl Placement {
     fn place(
         &self,
         (own, source): (&Arc<GroupState>, &Arc<SourceState>),
-        (group, ranking): (&Arc<GroupState>, &Ranking),
+        (group, ranking, ledger): (&Arc<GroupState>, &Ranking, &GroupLedger),
         context: &LedgerContext,
     ) -> Option<()> {
         let id = source.id;
-        let likeness = |other: SourceId| Likeness {
-            percent: self.shared_series_percent(id, other),
-            are_twins: self.twins.contains([id, other]),
+        let likeness = |other: SourceId| {
+            let series = self.shared_series_percent(id, other);
+            // A standby with new labels stays a replica while it scrapes the same targets.
+            let is_apart =
+                series < Some(REPLICA_OVERLAP_PERCENT_MIN) && !own.view().is_promoted(id);
+            let targets = is_apart.then(|| ledger.common_targets_percent(id, other)).flatten();
+            Likeness { percent: series.max(targets), are_twins: self.twins.contains([id, other]) }
         };
         let seated: &Seated = ranking.seated.iter().find(|it| it.id == id)?;
         let (seat, why) = match seating::choose(seated, &ranking.seated, likeness)? {

@@ -10,15 +10,16 @@
 //! others that may have the missing data.
 
 use std::cmp::Reverse;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use crate::base::limits::{SENDER_BACKOFF_MAX, SENDER_RETRIES_WITHIN};
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::{NodeRole, PinState};
-use crate::election::source::{Payload, SourceId, TargetsFate};
+use crate::election::source::{Payload, SourceId, SourceName, TargetsFate, Weight};
 use crate::election::source_state::SourceState;
-use crate::ledger::state::sources::{RankedSource, UNHEARD};
+use crate::ledger::state::sources::{RankedSource, SenderFacts, UNHEARD};
 use crate::sender::seating::Seated;
 
 /// A placeholder in the ranking for a source that is expected, but has not pushed to this node yet.
@@ -103,6 +104,12 @@ impl Ranking {
                 || pushing.is_some_and(|it| it.id == source.id)
                 || is_awaited(seat, source),
             defers_to_preferred: defers_to_preferred(source.id),
+            sender: SenderFacts {
+                name: Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(&source.name)),
+                is_anonymous: !matches!(source.name, SourceName::Named(_))
+                    && source.heard().weight == Weight(0),
+                restarts: source.start().restarts,
+            },
         };
         let mut ranked: Vec<RankedSource> = self.sources.iter().map(rank).collect();
         let live = ranked.iter().filter(|it| it.is_live).count();
@@ -126,7 +133,13 @@ impl Ranking {
         let unheard = (is_led && now < self.unheard_until).then_some(UNHEARD);
         if let Some(id) = self.expected.map(|_| STAND_IN).or(unheard) {
             let seat = group.id.0 as u32;
-            ranked.push(RankedSource { id, seat, is_live: true, defers_to_preferred: false });
+            ranked.push(RankedSource {
+                id,
+                seat,
+                is_live: true,
+                defers_to_preferred: false,
+                sender: Default::default(),
+            });
         }
         std::mem::replace(&mut self.ranked, ranked) != self.ranked
     }
@@ -173,7 +186,7 @@ mod tests {
     use super::*;
     use crate::election::group_state::GroupRegistry;
     use crate::election::group_view::Event;
-    use crate::election::source::{GroupName, SourceName, Weight};
+    use crate::election::source::GroupName;
 
     #[test]
     fn a_leader_without_a_report_expects_a_source_that_it_has_forgotten() {

@@ -49,7 +49,7 @@ pub struct TargetCount {
     /// Targets that the source scrapes successfully.
     pub reached: usize,
     /// The number of targets with each [`TargetProblem`], in the order of its variants.
-    pub lacking: [usize; 3],
+    pub lacking: [usize; 4],
     /// The few targets with the most serious problems.
     pub worst: Vec<ProblemTarget>,
 }
@@ -61,6 +61,8 @@ pub enum TargetProblem {
     Unreachable,
     /// The source has not attempted a scrape for two rounds.
     Absent,
+    /// The source has the target under other labels, for longer than a rollout takes.
+    OtherLabels,
     /// The source has the target now, but a standby has to fill in again and again.
     Unsteady,
 }
@@ -241,18 +243,18 @@ fn find_target_problem(
     // The target may just have ended, unless the replica has reached it after this source's second miss.
     let is_alive = other.last >= since + interval_ms;
     // New labels reach one replica first, and each then has an `up` that the other lacks.
-    let is_being_relabelled = || {
+    let has_other_labels = || {
         let is_good = |up| good_stretch(up, sources, source).is_some();
         let is_given_up = |up: &Scrapes| {
             let good = good_stretch(up, sources, healthy_source);
             good.is_none_or(|it| it.last < other.first)
         };
-        other.last - since < RESHARD_MAX.0 as i64
-            && target.scrapes.iter().any(|it| is_good(it) && is_given_up(it))
+        target.scrapes.iter().any(|it| is_good(it) && is_given_up(it))
     };
     let (lack, since) = match failed {
         Some(failed) if failed >= second && is_alive => (TargetProblem::Unreachable, failing_since),
-        _ if is_alive && is_being_relabelled() => return None,
+        _ if is_alive && has_other_labels() => (other.last - since >= RESHARD_MAX.0 as i64)
+            .then_some((TargetProblem::OtherLabels, since))?,
         _ if is_alive
             && own.has_passed(required_watermark(since + 2 * interval_ms, interval_ms)) =>
         {
@@ -265,7 +267,7 @@ fn find_target_problem(
         TargetProblem::Unreachable => {
             failed < Some(second + interval_ms) || other.last < since + interval_ms * 3 / 2
         }
-        TargetProblem::Absent => false,
+        TargetProblem::Absent | TargetProblem::OtherLabels => false,
         TargetProblem::Unsteady => filled_minutes < FILLED_MINUTES_BEYOND_CHANCE,
     };
     Some(ProblemTarget {

@@ -8,6 +8,7 @@
 //! | Is it older than the stored one, or of a per-replica counter? | is sent at once, or covered | `late.rs`, [`rounds`] |
 //! | Has a better source a sample in its round? | gives way to that one | [`rounds`] |
 //! | May a source still deliver a better or an earlier sample? | is held | [`waits`] |
+//! | Does the storage get its target under other labels? | is skipped (*passed*) | `labels.rs` |
 //! | Is it a standby's? | follows the table below | `scrapes.rs` |
 //!
 //! Each outcome has a [`Reason`].
@@ -24,7 +25,7 @@
 //! | has good scrapes before and after, but lost the sample in transit (*owes* it) | is sent | `next_in_scraped_round` |
 //! | lacks a series that a filled scrape started (an *orphan*) | is passed, and the series gets a stale marker | `next_in_scraped_round` |
 //! | lacks the target, and the standby's scrape has failed | is passed | `next_by_targets` |
-//! | lacks the target, and has one that the standby lacks | waits a window, and is passed if they agree by then | `next_by_targets` |
+//! | lacks the target, and has another that the standby lacks | waits a window, and is passed if they agree by then | `next_by_targets` |
 //! | merely lacks the target, or the target is between shards | is sent | `next_by_targets` |
 //!
 //! The rule uses the scrapes that a source has sent, not the stored `up`. What is stored is known
@@ -38,6 +39,7 @@
 //! `state/counts.rs`, whose `missed` feeds status and metrics.
 
 pub mod fast_path;
+mod labels;
 mod late;
 mod markers;
 pub mod reason;
@@ -209,6 +211,8 @@ impl Rule<'_> {
             return goes(oldest, Reason::Late);
         } else if self.owner(oldest).is_some() {
             return goes(oldest, Reason::OwnCounter);
+        } else if self.is_left_out_before_failover(oldest) {
+            return Next::Passed { link: oldest, ends: None, reason: Reason::OtherLabels };
         }
         let (link, by_rounds) = self.choose(oldest, needed, now);
         let HeldSample { time, kind, .. } = self.held[link];
@@ -235,6 +239,7 @@ impl Rule<'_> {
             // may discard the sample, so that the promoted source's samples don't wait behind it.
             waits => decision(self.next_by_scrapes(link, now)).or(waits),
         };
+        let next = next.or_else(|| decision(self.next_by_labels(link)));
         let next = next.or_else(|| decision(self.next_by_targets((first, link), now)));
         next.unwrap_or_else(|| goes(link, reason))
     }

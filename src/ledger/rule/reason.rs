@@ -25,6 +25,7 @@ pub enum Reason {
     SeenLater,
     FailedTarget,
     ReplacedTarget,
+    OtherLabels,
     AwaitsRound,
     AwaitsValue,
     AwaitsInterval,
@@ -76,6 +77,9 @@ impl Reason {
             }
             Reason::ReplacedTarget => {
                 "is dropped: the promoted source had another target in that place"
+            }
+            Reason::OtherLabels => {
+                "is dropped: the storage gets that scrape of its target under other labels"
             }
             Reason::AwaitsRound => {
                 "is buffered until the preferred replica has sent this scrape and the one before"

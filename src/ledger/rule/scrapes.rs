@@ -25,16 +25,14 @@ impl Rule<'_> {
     /// Returns whether a better source has scraped the sample's round. The round counts as missed
     /// if that source's samples were denied or lost.
     pub(super) fn presence(&self, link: Link, better: Slot, next: Option<Stamp>) -> Presence {
-        let (HeldSample { time, scope, .. }, source) = (self.held[link], &self.sources[better]);
-        let half = self.interval(link).map_or(0, Interval::half);
-        let is_hindered = Some(time - half) <= source.retries.lost_until.max(source.denied_until);
+        let (scope, source) = (self.held[link].scope, &self.sources[better]);
         let said = next.or(self.series.newest_of(better));
         let has_failed =
             said.is_some_and(|it| self.targets.is_from_failed_scrape(it, self.series.estimator));
         match next.filter(|it| it.is_marker() && it.time() <= self.replaceable_until(link)) {
             _ if source.is_denied => Presence::Missed,
             _ if self.is_preferred_authoritative(link) => Presence::Scraped { resumed: None },
-            _ if is_hindered || has_failed => Presence::Missed,
+            _ if self.is_hindered(link, better) || has_failed => Presence::Missed,
             _ if self.targets.replaces_failed_first_scrape(
                 scope,
                 self.held.stamp(link),
@@ -49,6 +47,14 @@ impl Rule<'_> {
             }
             Some(_) | None => self.targets.presence(scope, self.question(link, better, next)),
         }
+    }
+
+    /// Returns whether a source's samples of this sample's round were denied or lost.
+    pub(super) fn is_hindered(&self, link: Link, source: Slot) -> bool {
+        let (source, half) = (&self.sources[source], self.interval(link).map_or(0, Interval::half));
+        source.is_denied
+            || Some(self.held[link].time - half)
+                <= source.retries.lost_until.max(source.denied_until)
     }
 
     /// Returns whether a better source's scrapes may count as evidence about this series. If not,
@@ -69,7 +75,13 @@ impl Rule<'_> {
             || own.pairing.paired_at.is_some()
             || self.series.newest_of(better).is_some_and(Stamp::is_marker)
             || self.targets.is_scraped_by(scope, sample.source());
-        is_replica && !is_owed && !self.targets.is_from_standby_only_scrape(scope, sample)
+        // A balancer may have given this push to one gateway alone.
+        let are_anonymous =
+            [sample.source(), better].iter().all(|it| self.sources.is_anonymous(*it));
+        is_replica
+            && !is_owed
+            && !are_anonymous
+            && !self.targets.is_from_standby_only_scrape(scope, sample)
     }
 
     /// Builds the query that asks whether the source `better` has scraped the round of a sample.
@@ -117,8 +129,20 @@ impl Rule<'_> {
             false => {
                 !newest.is_marker()
                     && Some(newest.time()) >= resumed.filter(|_| self.series.estimator.is_scraped())
+                    && !self.is_lacked_since_restart(link, newest)
             }
         }
+    }
+
+    /// Returns whether a source has restarted since `newest`, its last sample of the series. A rule
+    /// may need some scrapes for its first result, so a series that is not scraped gets a window.
+    fn is_lacked_since_restart(&self, link: Link, newest: Stamp) -> bool {
+        let grace = match self.series.estimator.is_scraped() {
+            true => 0,
+            false => self.waits.lead_ms_max(self.series),
+        };
+        let restart = self.sources[newest.source()].restarted_after;
+        restart.is_some_and(|it| newest.time() <= it && it + grace < self.held[link].time)
     }
 
     /// Returns whether a better source's preceding sample may have been sent to another process.

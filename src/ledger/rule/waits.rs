@@ -179,7 +179,12 @@ impl Rule<'_> {
                 || self.targets.has_scraped_since(self.held[link].scope, other, round_begin)
         };
         let rank = self.sources.rank_at(own, sample.time());
-        let is_better = |other| is_down || self.sources.rank_at(other, round_begin) < rank;
+        // Two anonymous sources' first samples may be two rounds, of which the wait would drop one.
+        let is_first = self.stored.newest.is_none() && self.sources.is_anonymous(own);
+        let is_better = |other| {
+            (is_down || self.sources.rank_at(other, round_begin) < rank)
+                && !(is_first && self.sources.is_anonymous(other))
+        };
         let gap_end =
             interval.filter(|it| self.leaves_gap(link, *it)).map(|it| self.gap_end(link, it));
         // While sources reconnect, one shard may have a gap that the first request did not show.

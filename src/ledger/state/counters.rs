@@ -169,13 +169,9 @@ impl Counters {
             .is_some_and(|it| it.differs_between_replicas())
     }
 
-    /// Returns the last value of a counter, from one of its sources.
-    pub fn total(&self, index: SeriesIndex) -> Option<f64> {
-        Some(self.chunks.get(index.chunk())?.get(index.place_in_chunk())?.value.get())
-    }
-
     pub fn bytes(&self) -> usize {
         self.entries * size_of::<Counter>()
+            + self.loopback.capacity() * size_of::<(SeriesIndex, LoopbackCounter)>()
     }
 }
 

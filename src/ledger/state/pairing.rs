@@ -1,7 +1,7 @@
 //! Compares a standby's targets with the promoted source's.
 //!
 //! A changed configuration reaches two replicas up to a minute apart. Meanwhile one has a target
-//! under its old labels and the other under its new ones, and storing both would double each sum.
+//! under its old `instance` and the other under its new one, and storing both would double each sum.
 //! Nothing links the two. But the replicas then *differ both ways*: each has an `up` that the other
 //! lacks. If only the standby has more, the promoted source has simply lost a target.
 //!
@@ -17,7 +17,7 @@
 
 use crate::base::limits::RESHARD_MAX;
 use crate::ledger::state::intervals::Interval;
-use crate::ledger::state::scrapes::{ScrapeLog, Scrapes};
+use crate::ledger::state::scrapes::{DEFAULT_INTERVAL_MS, ScrapeLog, Scrapes};
 use crate::ledger::state::sources::{Pairing, Slot, Sources, required_watermark};
 use crate::ledger::state::targets::Target;
 use crate::wire::remote_write::samples::Kind;
@@ -38,6 +38,44 @@ pub struct StandbyOnly {
     pub interval: Interval,
 }
 
+/// How the targets that a standby scrapes now compare with the promoted source's.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommonTargets {
+    /// The number of targets of each, and of both.
+    counts: [usize; 2],
+    shared: usize,
+    has_common_up: bool,
+    /// The promoted source has an `up` that the standby lacks.
+    differs: bool,
+}
+
+impl CommonTargets {
+    pub fn count<'t>(
+        targets: impl Iterator<Item = &'t Target>,
+        sources: &Sources,
+        [standby, promoted]: [Slot; 2],
+    ) -> CommonTargets {
+        let mut all = CommonTargets::default();
+        for target in targets.filter(|it| it.has_up()) {
+            let mut any = [false; 2];
+            for up in &target.scrapes {
+                let both = [standby, promoted].map(|it| scrapes(up, sources, it));
+                any = [0, 1].map(|it| any[it] || both[it]);
+                all.has_common_up |= both == [true; 2];
+                all.differs |= both[1] && lacks(up, sources, standby);
+            }
+            all.counts = [0, 1].map(|it| all.counts[it] + usize::from(any[it]));
+            all.shared += usize::from(any == [true; 2]);
+        }
+        all
+    }
+
+    /// Returns the percentage of the smaller source's targets that both scrape, under any labels.
+    pub fn percent(self) -> usize {
+        100 * self.shared / self.counts[0].min(self.counts[1]).max(1)
+    }
+}
+
 impl Pairing {
     /// Returns the result after one more comparison.
     pub fn compare<'t>(
@@ -47,20 +85,14 @@ impl Pairing {
         [standby, promoted]: [Slot; 2],
         coverage_percent_min: usize,
     ) -> Pairing {
-        let (mut counts, mut shared, mut differs) = ([0; 2], 0, false);
-        for target in targets.filter(|it| it.has_up()) {
-            let ups = || target.scrapes.iter();
-            let both = [standby, promoted].map(|it| ups().any(|up| scrapes(up, sources, it)));
-            counts = [0, 1].map(|it| counts[it] + usize::from(both[it]));
-            shared += usize::from(both == [true; 2]);
-            differs |=
-                ups().any(|up| scrapes(up, sources, promoted) && lacks(up, sources, standby));
-        }
+        let CommonTargets { counts, shared, has_common_up, differs } =
+            CommonTargets::count(targets, sources, [standby, promoted]);
         let is_pair = shared > 0 && 100 * shared >= coverage_percent_min * counts[0].max(counts[1]);
         let time = sources[standby].reached;
         Pairing {
             paired_at: self.paired_at.max(is_pair.then_some(time)),
             differed_at: self.differed_at.max(differs.then_some(time)),
+            relabelled_at: self.relabelled_at.max((shared > 0 && !has_common_up).then_some(time)),
             compared_until: sources[standby]
                 .scrapes_watermark()
                 .min(sources[promoted].scrapes_watermark()),
@@ -124,6 +156,18 @@ impl StandbyOnly {
         }
         has_moved
     }
+}
+
+/// Returns whether a source has had this `up` around `time`, or may still send that round.
+pub fn has_up_at(up: &Scrapes, sources: &Sources, source: Slot, time: i64) -> bool {
+    let Some(log) = up.log(source) else { return false };
+    let gap = up.interval().map_or(DEFAULT_INTERVAL_MS, |it| it.gap);
+    let has_ended = match log.newest() {
+        (marker, Kind::StaleMarker) => marker <= time,
+        (last, _) => last < time && has_left_out(up, sources, source, last),
+    };
+    let has_begun = log.began <= time + gap || log.last_good_up_to(time) >= Some(time - gap);
+    has_begun && !has_ended
 }
 
 /// Returns whether a source has this `up` now.

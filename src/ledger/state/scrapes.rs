@@ -305,6 +305,11 @@ impl ScrapeLog {
         self.recent[0]
     }
 
+    /// Returns the time of the last scrape, good or failed.
+    pub fn last_scrape_time(&self) -> i64 {
+        self.recent.iter().find(|it| it.1 != Kind::StaleMarker).map_or(self.began, |it| it.0)
+    }
+
     /// Returns false once the source has dropped the target and discovered it again.
     fn is_first_discovery(&self) -> bool {
         self.stretches.first().is_none_or(|it| it.first >= self.began)

@@ -394,6 +394,26 @@ impl Series {
         self.newest.iter().any(|it| it.time() > time)
     }
 
+    /// Returns the distance from the newest value of any source to this one, if their values form one
+    /// even sequence. A balancer then deals one application's pushes to them, and each source's own
+    /// distances span several rounds. Replicas scrape at unrelated times, or at the same ones.
+    pub fn dealt_distance(&self, sample: Stamp) -> Option<i64> {
+        let mut earlier = self.newest.map(Stamp::time);
+        earlier.sort_unstable_by(|one, other| other.cmp(one));
+        let (distance, own) = (sample.time() - earlier[0], self.newest_of(sample.source()));
+        let (step, own) = (PackedInterval::of(distance), own.map(Stamp::time));
+        let is_even = || {
+            let mut since_own = earlier.array_windows().filter(|[_, from]| Some(*from) >= own);
+            own.is_some() && since_own.all(|[to, from]| PackedInterval::of(to - from) == step)
+        };
+        let is_dealt = distance > 0
+            && own < Some(earlier[0])
+            && step.is_whole()
+            && !self.newest().chain([sample]).any(Stamp::is_marker)
+            && (step == self.estimator.interval() || is_even());
+        is_dealt.then_some(distance)
+    }
+
     /// Records a sample from a source. `rank` orders the sources, best first. For backlog that is
     /// older than the stored sample, returns the sample's own interval, which says nothing about
     /// the current one.
@@ -401,6 +421,7 @@ impl Series {
         &mut self,
         sample: Stamp,
         timing: Timing,
+        dealt_distance: Option<i64>,
         rank: impl Fn(Slot) -> usize,
     ) -> Option<i64> {
         let is_own = |it: &&mut Stamp| it.some().is_some_and(|it| it.source() == sample.source());
@@ -421,7 +442,7 @@ impl Series {
                     return Some(distance).filter(|it| PackedInterval::of(*it).is_whole());
                 }
                 Some(_) | None => self.estimator.on_distance(
-                    distance,
+                    dealt_distance.unwrap_or(distance),
                     Timing { spans_gap: timing.spans_gap || was_absent, ..timing },
                 ),
             }

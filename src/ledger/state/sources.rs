@@ -29,6 +29,18 @@ pub struct RankedSource {
     /// The promoted source decides which series exist. This source's samples only fill gaps in
     /// series that the promoted source sends both before and after the gap.
     pub defers_to_preferred: bool,
+    pub sender: SenderFacts,
+}
+
+/// The sender behind a source, as far as its requests' heads and connections show it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SenderFacts {
+    /// A hash of its name, which a server keeps when it returns as a new source.
+    pub name: Option<u64>,
+    /// It has no weight, name or replica label.
+    pub is_anonymous: bool,
+    /// Changes with each restart that is seen.
+    pub restarts: u16,
 }
 
 /// The result of a standby's [comparisons](super::pairing) with the promoted source, in the time of their samples.
@@ -38,6 +50,8 @@ pub struct Pairing {
     pub paired_at: Option<i64>,
     /// The last time at which the promoted source had an `up` that the standby lacked.
     pub differed_at: Option<i64>,
+    /// The last time at which they had common targets, but no `up` in common.
+    pub relabelled_at: Option<i64>,
     /// The time that both sources' scrapes had passed at the last comparison.
     pub compared_until: Option<i64>,
 }
@@ -64,6 +78,9 @@ pub struct Source {
     pub seat: u32,
     /// This source only fills gaps in series that the promoted source sends before and after.
     pub defers_to_preferred: bool,
+    sender: SenderFacts,
+    /// The time that it had `reached` at its last restart.
+    pub restarted_after: Option<i64>,
     /// The last final response to this source's samples was 401 or 403.
     pub is_denied: bool,
     /// The time of its newest sample that was denied.
@@ -77,6 +94,8 @@ pub struct Source {
     pub replicas: Vec<Slot>,
     /// The sources that have at some time been found to send most of this source's series too.
     pub shares_with: Vec<Slot>,
+    /// The source whose standby this one was, by the records of another process.
+    pub recorded_replica: Option<Slot>,
     /// The oldest timestamp in the source's recent requests: its watermark.
     oldest: Watermark,
     /// Like `oldest`, but only of samples that carry the time of a scrape, not an older timestamp.
@@ -119,6 +138,8 @@ pub struct Source {
     /// Samples up to this time came through another node. If they arrive again, they are duplicates
     /// and not backfill.
     pub duplicates_until: i64,
+    /// The last other source to lose this one's seat, and the time of that on the wall clock.
+    pub stood_behind: Option<(Slot, i64)>,
     /// The source that was promoted before this one, and its newest sent sample at the change.
     pub predecessor: Option<(Slot, i64)>,
     /// The predecessor was lost at the change, and has not been back since.
@@ -217,7 +238,7 @@ pub struct Sources(Vec<Source>);
 impl Sources {
     /// Updates the ranks from all sources that the election knows, best first. Returns the seats
     /// that are handed over. A lost source that returns to an empty seat replaces nobody.
-    pub fn on_election(&mut self, ranked: &[RankedSource]) -> Vec<u32> {
+    pub fn on_election(&mut self, ranked: &[RankedSource], present: i64) -> Vec<u32> {
         let before: Vec<(u32, Slot)> = self.promoted().map(|it| (self[it].seat, it)).collect();
         let is_known = |source: &Source| ranked.iter().any(|it| it.id == source.id);
         for source in self.0.iter_mut().filter(|source| !is_known(source)) {
@@ -225,7 +246,13 @@ impl Sources {
         }
         let mut slots = Vec::with_capacity(ranked.len());
         for (rank, source) in ranked.iter().enumerate() {
-            let slot = self.slot_of(source.id).unwrap_or_else(|| self.add(source.id));
+            let slot =
+                self.slot_of(source.id).unwrap_or_else(|| self.add(source.id, source.sender));
+            if std::mem::replace(&mut self[slot].sender, source.sender).restarts
+                != source.sender.restarts
+            {
+                self[slot].restarted_after = Some(self[slot].reached);
+            }
             (self[slot].rank, self[slot].is_live) = (rank, source.is_live);
             (self[slot].seat, self[slot].defers_to_preferred) =
                 (source.seat, source.defers_to_preferred);
@@ -244,6 +271,11 @@ impl Sources {
         }
         let mut handed_over = Vec::new();
         for (seat, old) in before {
+            if self.promoted_in(seat) != Some(old) {
+                let id = self[old].id;
+                let others = self.iter_mut().filter(|it| it.seat == seat && it.id != id);
+                others.for_each(|it| it.stood_behind = Some((old, present)));
+            }
             if let Some(new) = self.promoted_in(seat).filter(|new| *new != old) {
                 let is_replica = self[old].seat == seat;
                 self[new].predecessor = is_replica.then_some((old, self[old].sent_until));
@@ -260,12 +292,15 @@ impl Sources {
 
     /// Assigns a slot to a new source. Series may still refer to a slot's previous source, so the
     /// longest-unused slot is reused.
-    fn add(&mut self, id: SourceId) -> Slot {
+    fn add(&mut self, id: SourceId, sender: SenderFacts) -> Slot {
         let (replicas, shares_with, counts) = Default::default();
         let source = Source {
             id,
             seat: 0,
             defers_to_preferred: false,
+            sender,
+            restarted_after: None,
+            recorded_replica: None,
             is_denied: false,
             denied_until: None,
             throttled_until: None,
@@ -280,6 +315,7 @@ impl Sources {
             sent_until: i64::MIN,
             duplicates_until: i64::MIN,
             predecessor: None,
+            stood_behind: None,
             has_replaced_lost: false,
             overlap: None,
             rank: 0,
@@ -308,16 +344,45 @@ impl Sources {
             .filter(|_| free().count() > SLOTS_KEPT_UNUSED);
         let place = free.unwrap_or(self.0.len());
         assert!(place < SLOTS_MAX, "a group has far fewer sources");
+        let is_same_server =
+            |it: &Slot| sender.name.is_some() && self[*it].sender.name == sender.name;
+        let former = self.all().filter(is_same_server).max_by_key(|it| self[*it].newest);
+        let was_replica = |other: &Slot| former.is_some_and(|it| self.have_shared(it, *other));
+        let (slot, shares_with) = (Slot(place as u16), self.all().filter(was_replica).collect());
+        for other in &mut self.0 {
+            other.shares_with.retain(|it| *it != slot);
+            other.recorded_replica.take_if(|it| *it == slot);
+        }
+        let source = Source { shares_with, ..source };
         match free {
             Some(place) => self.0[place] = source,
             None => self.0.push(source),
         }
-        Slot(place as u16)
+        slot
+    }
+
+    fn have_shared(&self, one: Slot, other: Slot) -> bool {
+        self[one].shares_with.contains(&other) || self[other].shares_with.contains(&one)
+    }
+
+    /// Returns whether two servers have at some time sent the same series.
+    pub fn were_replicas(&self, one: Slot, other: Slot) -> bool {
+        self.have_shared(one, other)
+            || self[one].recorded_replica == Some(other)
+            || self[other].recorded_replica == Some(one)
+    }
+
+    /// Returns whether nothing but its series suggests that a source is a replica: it has no `up`,
+    /// weight, name or replica label. It may be one of several gateways to which pushes are dealt.
+    pub fn is_anonymous(&self, slot: Slot) -> bool {
+        let source = self.0.get(usize::from(slot.0));
+        source.is_some_and(|it| it.sender.is_anonymous && it.scrapes_since.is_none())
     }
 
     /// Returns a slot for the samples of sources that another node has forgotten.
     pub fn unknown(&mut self) -> Slot {
-        let slot = self.slot_of(UNKNOWN).unwrap_or_else(|| self.add(UNKNOWN));
+        let slot =
+            self.slot_of(UNKNOWN).unwrap_or_else(|| self.add(UNKNOWN, SenderFacts::default()));
         self[slot].rank = usize::MAX;
         slot
     }
@@ -460,8 +525,9 @@ mod tests {
                 seat: 0,
                 is_live,
                 defers_to_preferred: false,
+                sender: Default::default(),
             };
-            sources.on_election(&ranking.map(ranked));
+            sources.on_election(&ranking.map(ranked), 0);
             sources.slot_of(SourceId(ranking[0].0)).is_some_and(|it| sources.stands_in(it))
         };
         assert!(!stands_in_after([(1, true), (2, true)]));

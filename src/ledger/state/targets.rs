@@ -449,6 +449,16 @@ impl Targets {
         }
     }
 
+    /// Returns the scrapes of each `up` of a target, or those of all its series if it has none.
+    pub fn scrapes(&self, scope: Scope) -> &[Scrapes] {
+        &self.target(scope).scrapes
+    }
+
+    /// See [`Target::has_new_up_after`].
+    pub fn has_new_up_after(&self, scope: Scope, source: Slot, time: i64) -> bool {
+        self.target(scope).has_new_up_after(source, time)
+    }
+
     /// Returns the `up` series of a target.
     pub fn ups(&self, scope: Scope) -> impl Iterator<Item = &Scrapes> {
         self.target(scope).scrapes.iter().filter(|it| it.up != SeriesIndex::NONE)

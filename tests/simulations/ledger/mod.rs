@@ -283,6 +283,11 @@ fn a_rollout_that_replaces_a_target_doubles_no_sum() {
 }
 
 #[test]
+fn a_target_has_one_set_of_labels_in_each_round() {
+    assert_world("other labels", FEW_SEEDS, Plan::with_other_labels, verdict::judge_labels);
+}
+
+#[test]
 fn a_counter_that_each_replica_counts_for_itself_stays_with_one() {
     assert_world("own counters", FEW_SEEDS, Plan::with_own_counters, verdict::judge_own_counters);
 }

@@ -171,6 +171,8 @@ pub enum Values {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub targets: Vec<Target>,
+    /// The last target has the `job` and `instance` of the first, and other labels.
+    pub has_two_forms: bool,
     pub values: Values,
     pub senders: Vec<Sender>,
     pub faults: Vec<(Range<u64>, Fault)>,
@@ -227,6 +229,7 @@ impl Plan {
         });
         Plan {
             targets: targets.collect(),
+            has_two_forms: false,
             values: Values::Gauges,
             senders,
             faults: Vec::new(),
@@ -708,6 +711,34 @@ impl Plan {
                 .extend(is_restart.then_some((changed..changed + 2_000, Fault::Dead(replica))));
         }
         plan.targets[0].life.end = 2 * CALM;
+        plan
+    }
+
+    /// New labels for the first target, or for one of its series, reach the replicas up to ten minutes
+    /// apart. Meanwhile scrapes fail, and a replica may die.
+    pub fn with_other_labels(seed: u64) -> Plan {
+        let mut plan = Plan { judged_from: SETTLED as i64, ..Plan::healthy(seed) };
+        plan.senders.retain(|it| it.seat == 0);
+        plan.targets.iter_mut().for_each(|it| (it.seat, it.unevenness) = (0, 0));
+        let (last, end) = (plan.targets.len(), 4 * CALM);
+        let changes =
+            Vec::from_iter(plan.senders.iter().map(|_| plan.dice.between(CALM, CALM + 600_000)));
+        plan.has_two_forms = plan.dice.chance(70);
+        if plan.has_two_forms {
+            plan.targets.push(plan.targets[0].clone());
+            plan.targets[0].life.end = end;
+            for (replica, changed) in changes.into_iter().enumerate() {
+                plan.faults.push((0..changed, Fault::Unloaded(replica, last)));
+                plan.faults.push((changed..end, Fault::Unloaded(replica, 0)));
+            }
+        } else {
+            plan.targets[0].relabelled = changes;
+        }
+        plan.failed_percent = plan.dice.one_of(&[0, 0, 5]);
+        let replica = plan.dice.between(0, plan.senders.len() as u64 - 1) as usize;
+        let dies = plan.dice.between(CALM, CALM + 600_000);
+        let away = dies..dies + plan.dice.one_of(&[2_000, 60_000, 300_000]);
+        plan.faults.push((away, Fault::Dead(replica)));
         plan
     }
 

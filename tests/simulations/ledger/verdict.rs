@@ -215,6 +215,37 @@ pub fn judge_rollout(plan: &Plan, record: &Record) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks that no query sees one round of the first target from two replicas, under two sets of labels.
+pub fn judge_labels(plan: &Plan, record: &Record) -> Result<(), String> {
+    let last = record.series.len() - SERIES_OF_TARGET;
+    let forms = match plan.has_two_forms {
+        true => Vec::from_iter((0..SERIES_OF_TARGET).map(|it| [it, last + it])),
+        false => vec![[OLD, NEW]],
+    };
+    let round = plan.targets[0].intervals[0] / 2 - 2 * JITTER;
+    let values = |series: usize| record.series[series].stored.iter().filter(|it| !it.is_marker);
+    for [old, new] in forms {
+        for one in values(old) {
+            let is_beside = |it: &&Sample| {
+                let (earlier, between) = match one.time < it.time {
+                    true => (old, one.time..=it.time),
+                    false => (new, it.time..=one.time),
+                };
+                let ends = |it: &Sample| it.is_marker && between.contains(&it.time);
+                it.replica != one.replica
+                    && it.time.abs_diff(one.time) < round
+                    && !record.series[earlier].stored.iter().any(ends)
+            };
+            if let Some(other) = values(new).find(is_beside) {
+                let samples =
+                    [(old, one), (new, other)].map(|it| describe(plan, record, it.0, *it.1));
+                return Err(format!("{one:?} is old, and {other:?} is new\n{}", samples.concat()));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Checks what a query sees of each scrape whose `up` = 1 is stored: the series that its replica had, and as parts of
 /// one histogram all from that replica. Around a change of source a series may begin or end one round off.
 pub fn judge_queries(plan: &Plan, record: &Record) -> Result<(), String> {

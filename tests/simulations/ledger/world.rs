@@ -360,9 +360,13 @@ impl<'p> World<'p> {
             }
             match self.ranked.iter_mut().find(|it| it.id == id) {
                 Some(known) => known.is_live = is_live,
-                None => {
-                    self.ranked.push(RankedSource { id, seat, is_live, defers_to_preferred: false })
-                }
+                None => self.ranked.push(RankedSource {
+                    id,
+                    seat,
+                    is_live,
+                    defers_to_preferred: false,
+                    sender: Default::default(),
+                }),
             }
         }
         let wanted = self.plan.promotions.iter().find(|(at, _)| at / STEP == self.now / STEP);
@@ -382,7 +386,10 @@ impl<'p> World<'p> {
     fn sample_of(&self, replica: usize, point: &Point) -> Sample {
         let (number, is_first) =
             (point.series / SERIES_OF_TARGET, point.series.is_multiple_of(SERIES_OF_TARGET));
-        let of = |number: usize| TargetId(number as u64 + 1);
+        let is_first_again =
+            |number| self.plan.has_two_forms && number + 1 == self.plan.targets.len();
+        let of =
+            |number: usize| TargetId(if is_first_again(number) { 1 } else { number as u64 + 1 });
         let (target, role) = match self.plan.targets[number].origin {
             Origin::Rule { labels: RuleLabels::NoTarget, .. } | Origin::Ruler => {
                 (TargetId::NONE, Role::Plain)

@@ -76,6 +76,7 @@ impl LedgerDriver {
         at: Moment,
     ) {
         self.add_to_ranking(source, at);
+        self.note_recorded_replica(source);
         let leads = self.ledger.role() != LedgerRole::Follows;
         // Records from the leader are also held by that node. Records from `--hold-dir` are read at
         // startup, when no leader is known, so only this node counts as having them.
@@ -124,6 +125,17 @@ impl LedgerDriver {
             self.withhold(at, self.ledger.last_request());
         }
         self.release();
+    }
+
+    /// Tells the ledger whose standby a source was. Their series no longer show that if one of them
+    /// has new labels.
+    fn note_recorded_replica(&mut self, source: &SourceState) -> Option<()> {
+        let inherited = source.inherited()?;
+        let seat = inherited.summary.seat.as_ref().filter(|it| it.is_placed)?;
+        let name = seat.promoted.as_ref().filter(|it| **it != source.name)?;
+        let (_, promoted) = self.ranking.sources.iter().find(|(_, it)| it.name == *name)?;
+        self.ledger.on_recorded_replicas(source.id, promoted.id);
+        Some(())
     }
 
     pub(super) fn add_to_ranking(&mut self, source: &Arc<SourceState>, at: Moment) {

@@ -121,7 +121,11 @@ impl LedgerDriver {
                 .shared_series_percent(from, to)
                 .max(so_far(to, from))
                 .max(so_far(from, to));
-            Some(percent? > 0 || self.labels.has_unnamed_label(to))
+            Some(
+                percent? > 0
+                    || self.labels.has_unnamed_label(to)
+                    || self.ledger.common_targets_percent(from, to) > Some(0),
+            )
         };
         self.handovers.on_seats(&seats, &self.ledger, have_common_series, at.now);
         if self.ranking.sources.len() > 1 && self.published.is_unread.swap(false, Ordering::Relaxed)
