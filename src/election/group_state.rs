@@ -506,10 +506,13 @@ impl GroupState {
             || self.sources().all.iter().any(|it| it.has_sent_remote_write())
     }
 
-    /// Returns whether a source has turned out to be no replica, but a health check that came before
-    /// the writers.
+    /// Returns whether a source has turned out to be no replica: a health check that came before the
+    /// writers or, with `--merge off`, an application without a weight that came before remote write.
     pub fn is_bystander(&self, source: &SourceState) -> bool {
-        source.is_reader() && self.has_writers()
+        let is_application = source.has_sent_other()
+            && !source.has_sent_remote_write()
+            && source.heard().weight == Weight(0);
+        source.is_reader() && self.has_writers() || is_application && self.has_remote_write()
     }
 
     pub fn promoted_bystander(&self) -> Option<SourceId> {
@@ -772,6 +775,15 @@ impl GroupRegistry {
     pub fn has_writers(&self, name: &GroupName) -> bool {
         self.all().get(name).is_some_and(|it| it.has_writers())
             || self.remembered_progress.load().contains_key(name)
+    }
+
+    /// Returns whether a group has senders of remote write, and this source is none of them.
+    pub fn is_beside_remote_write(&self, group: &GroupName, source: &SourceName) -> bool {
+        let Some(known) = self.all().get(group).cloned() else {
+            return self.remembered_progress.load().contains_key(group);
+        };
+        let is_sender = |it: &Arc<SourceState>| it.name == *source && it.has_sent_remote_write();
+        known.has_remote_write() && !self.seat(known, source).sources().all.iter().any(is_sender)
     }
 
     /// Returns whether a source is known, in any seat of its group, and has sent data.

@@ -411,8 +411,7 @@ impl SourceConn {
                 }
                 announcement == BodyKind::Other
                     && intent != Intent::Read
-                    && config.merge != MergeMode::Off
-                    && self.resolver.lets_pass()
+                    && self.resolver.lets_pass(config.merge)
             }
         };
         // This only predicts how to read the body. `follow_route` decides once it is complete.

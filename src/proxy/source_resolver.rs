@@ -14,7 +14,7 @@ use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::{self, RelayToken, RelayTokenError};
 use crate::election::group_state::{GroupState, RegistryFull};
 use crate::election::group_view::{NodeRole, RouteDecision};
-use crate::election::source::{Certainty, GroupName, Payload, SourceName, Weight};
+use crate::election::source::{Certainty, GroupName, MergeMode, Payload, SourceName, Weight};
 use crate::election::source_state::{SenderReaction, SourceState};
 use crate::incidents::loss_list::GroupLabels;
 use crate::ledger::io::driver::Path;
@@ -415,16 +415,26 @@ impl SourceResolver {
 
     /// Returns whether data that is not remote write bypasses the election, because no weight says
     /// that its sender is a replica. It makes no source, so any number of applications can push.
-    pub fn lets_pass(&mut self) -> bool {
+    /// With `--merge off` such senders are elected, unless their group has remote write.
+    pub fn lets_pass(&mut self, merge: MergeMode) -> bool {
         // On a balancer's connection, the full claim has the name of the previous request's replica.
-        let Some(Claim { name, weight: Weight(0), hop: Hop::FromSource | Hop::FromNode, .. }) =
-            self.sender.claim_of_head()
+        let Some(Claim {
+            group,
+            name,
+            weight: Weight(0),
+            hop: Hop::FromSource | Hop::FromNode,
+            ..
+        }) = self.sender.claim_of_head()
         else {
             return false;
         };
-        self.request = RequestRole::Passing;
-        self.attachment.take_if(|it| it.source.name == *name);
-        true
+        let is_passing =
+            merge != MergeMode::Off || self.core.groups.is_beside_remote_write(group, name);
+        if is_passing {
+            self.request = RequestRole::Passing;
+            self.attachment.take_if(|it| it.source.name == *name);
+        }
+        is_passing
     }
 
     /// Notes that the current request is a query. It has no source or group, and is no sign of life

@@ -190,18 +190,25 @@ fn applications_without_a_weight_are_no_replicas_unless_merging_is_off() {
 
 #[test]
 fn applications_beside_a_pair_are_forwarded_unless_they_give_a_weight() {
-    let storage = Storage::start(|_| Verdict::take());
-    let rig = rig_with(&storage, never_lost);
-    let mut pair = Server::pair(&rig, now_ms());
-    play(&mut pair, 0..1);
-    for query in
-        ["app=1", "app=2&highlander_source=shop", "app=3&highlander_source=c&highlander_weight=2"]
-    {
-        assert_eq!(rig.proxy.connect().ask(&otlp(query)).status, 204);
+    for merge in ["series", "off"] {
+        let storage = Storage::start(|_| Verdict::take());
+        let rig = rig_with(&storage, |cli| {
+            never_lost(cli);
+            cli.merge = Some(merge.into());
+        });
+        let mut pair = Server::pair(&rig, now_ms());
+        play(&mut pair, 0..1);
+        for query in [
+            "app=1",
+            "app=2&highlander_source=shop",
+            "app=3&highlander_source=c&highlander_weight=2",
+        ] {
+            assert_eq!(rig.proxy.connect().ask(&otlp(query)).status, 204);
+        }
+        let has = |app| storage.endpoint.got().iter().any(|it| it.head.contains(app));
+        assert_eq!(["app=1", "app=2", "app=3"].map(has), [true, true, false], "{merge}");
+        rig.await_wrong(&["requests of replica 'c' are discarded"]);
     }
-    let has = |app| storage.endpoint.got().iter().any(|it| it.head.contains(app));
-    assert_eq!(["app=1", "app=2", "app=3"].map(has), [true, true, false]);
-    rig.await_wrong(&["requests of replica 'c' are discarded"]);
 }
 
 #[test]
