@@ -166,7 +166,7 @@ pub struct Cli {
     pub gap_wait: Option<String>,
 
     /// time for which a replica that has just started leaves the seat to an older
-    /// one (default 10m in a group with rule results or alerts, otherwise 0s)
+    /// one (default 10m with rules, else 0s)
     #[argh(option, arg_name = "duration")]
     pub failback_delay: Option<String>,
 
