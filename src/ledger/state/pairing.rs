@@ -9,11 +9,6 @@
 //!
 //! In a reshard the replicas differ both ways too. But another shard has had that very target, or is
 //! getting it, so it has replaced none: it is *between shards*, and perhaps only standbys scrape it.
-//!
-//! # Limits
-//!
-//! If a relabelling reaches the promoted source first, a series is rarely stored under its old labels
-//! for one more round. Two real replicas have shown that in 1 of 63 runs, and its cause is not known.
 
 use crate::base::limits::RESHARD_MAX;
 use crate::ledger::state::intervals::Interval;

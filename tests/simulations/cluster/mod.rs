@@ -189,6 +189,8 @@ fn seeds_that_have_stalled_the_promoted_source_or_lost_a_sample_of_it_do_so_no_m
         Plan::with_hindrances(40_004_526),
         // A mirror's transfer is far ahead of the source's queue to a leader that knows no interval.
         Plan::of(40_022_862, Mutation::None),
+        // The lost source has stored a round that its successor has sent only after the failover.
+        Plan::with_hindrances(185),
     ];
     assert_pinned(&plans, |plan| World::new(plan.clone()).run());
 }

@@ -194,6 +194,8 @@ fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_m
         // The source is lost under such a limit, and returns before another has taken its seat.
         Plan::with_failovers_at_limit(5_000_370),
         Plan::with_failovers_at_limit(6_015_232),
+        // A new promoted source sends, after the failover, a series that the lost one never had.
+        Plan::with_changing_series(1_774),
     ];
     // Some of them need the 429 to reach the sender.
     for retries_rate_limits in [false, true] {
