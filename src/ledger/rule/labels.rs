@@ -74,8 +74,8 @@ impl Rule<'_> {
         let was_passed = || {
             follows_value
                 && self.stored.newest.is_none_or(Stamp::is_marker)
-                && !self.should_have_delivered(before, link, None)
                 && self.targets.scrapes(scope).iter().any(has_stored)
+                && !self.should_have_delivered(before, link, None)
         };
         kind != Kind::StaleMarker
             && self.sources.were_replicas(own, before)
