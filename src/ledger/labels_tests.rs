@@ -8,6 +8,9 @@ use crate::ledger::state::sources::SenderFacts;
 const NEW_UP: u128 = 2;
 const OLD: u128 = 7;
 const NEW: u128 = 8;
+/// The results of a rule over those two series.
+const OLD_RESULT: u128 = 17;
+const NEW_RESULT: u128 = 18;
 
 fn ranked(id: SourceId, is_live: bool, sender: SenderFacts) -> RankedSource {
     RankedSource { id, seat: 0, is_live, defers_to_preferred: false, sender }
@@ -73,6 +76,15 @@ fn reloads(changes: [(i64, i64); 2]) -> Pair {
             if second >= last + delay && (second - last - delay) % 16 == 0 {
                 samples.extend(scrape(true, second));
             }
+            // A rule sees the old series until the marker is written.
+            if second % 16 == phase + 9 {
+                match second - last {
+                    ..33 => samples.push(value(OLD_RESULT, second)),
+                    33..49 => samples.push(marker(OLD_RESULT, second)),
+                    _ => {}
+                }
+                samples.extend((second > last + delay).then(|| value(NEW_RESULT, second)));
+            }
             if !samples.is_empty() {
                 pair.push(source, samples);
             }
@@ -96,6 +108,8 @@ fn a_reload_stores_none_of_the_standbys_form_beside_the_promoted_sources_whateve
                 let is_beside = match series {
                     OLD | UP => second >= began && second % 16 == 4,
                     NEW | NEW_UP => second < ended.min(began),
+                    OLD_RESULT => second >= ended + 17,
+                    NEW_RESULT => second < began,
                     _ => false,
                 };
                 assert!(!is_beside, "{rounds:?}, {of_a}, {of_b}: {series} at {second}");

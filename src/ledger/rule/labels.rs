@@ -52,7 +52,14 @@ impl Rule<'_> {
             let is_continued = self.series.newest_of(better).is_some_and(|it| it.time() > time);
             return self.sources[own].pairing.relabelled_at >= Some(time) && !is_continued;
         }
-        self.differs_in_ups(link, better, |up| has_up_at(up, self.sources, better, time))
+        // A rule's result comes up to two rounds after the last scrape that it is computed from.
+        let gap = self.targets.interval(scope).unpack().map_or(0, |it| it.gap);
+        let rounds = if self.series.estimator.is_scraped() { 0 } else { 2 };
+        (0..=rounds).map(|it| time - it * gap).any(|time| {
+            self.differs_in_ups((link, time), better, |up| {
+                has_up_at(up, self.sources, better, time)
+            })
+        })
     }
 
     /// Returns whether a value dates from before a failover, and the lost source has stored that round
@@ -80,14 +87,18 @@ impl Rule<'_> {
         kind != Kind::StaleMarker
             && self.sources.were_replicas(own, before)
             && !self.is_hindered(link, before)
-            && (self.differs_in_ups(link, before, has_stored) || was_passed())
+            && (self.differs_in_ups((link, time), before, has_stored) || was_passed())
     }
 
     /// Returns whether the sample's source and `other` each have an `up` of the target that the other
-    /// lacks, and the sample's series is not one that both go on sending.
-    fn differs_in_ups(&self, link: Link, other: Slot, has: impl Fn(&Scrapes) -> bool) -> bool {
-        let (HeldSample { time, scope, .. }, own) =
-            (self.held[link], self.held[link.request].source);
+    /// lacks at `time`, and the sample's series is not one that both go on sending.
+    fn differs_in_ups(
+        &self,
+        (link, time): (Link, i64),
+        other: Slot,
+        has: impl Fn(&Scrapes) -> bool,
+    ) -> bool {
+        let (scope, own) = (self.held[link].scope, self.held[link.request].source);
         let lacks = |up: &Scrapes, source: Slot, time: i64| {
             let Some(log) = up.log(source).filter(|_| has_up_at(up, self.sources, source, time))
             else {
@@ -100,7 +111,8 @@ impl Rule<'_> {
             let is_ahead = log.began > time || log.last_good_scrape_time() > Some(time);
             last < time && has_ended || is_ahead && log.last_good_up_to(time) < Some(time - gap)
         };
-        let newest = self.series.newest_of(other).map(Stamp::time);
+        let newest = self.series.newest_of(other);
+        let newest_value = newest.filter(|it| !it.is_marker()).map(Stamp::time);
         self.targets.ups(scope).any(|up| {
             let Some(began) = up.log(own).map(|it| it.began) else { return false };
             let gap = up.interval().map_or(0, |it| it.gap);
@@ -108,8 +120,8 @@ impl Rule<'_> {
             let is_first = newest.is_none() && (time..=time + 2 * gap).contains(&began);
             let time = if is_first { began } else { time };
             // A target's paths share their series' scope, and only one of them may have changed.
-            let is_common =
-                newest > up.log(other).map(|it| it.newest().0).max(Some(began)).map(|it| it + gap);
+            let is_common = newest_value
+                > up.log(other).map(|it| it.newest().0).max(Some(began)).map(|it| it + gap);
             !is_common
                 && has_up_at(up, self.sources, own, time)
                 && lacks(up, other, time)
