@@ -1,5 +1,7 @@
 //! Scenes in which two senders differ in their labels or their totals, or are no replicas at all.
 
+use std::cmp::Ordering;
+
 use super::*;
 use crate::ledger::reports::survey::TargetProblem;
 use crate::ledger::state::sources::SenderFacts;
@@ -126,6 +128,19 @@ fn a_rules_result_is_not_filled_in_under_the_external_labels_that_the_promoted_s
         scrape(is_new, second).into_iter().chain([result]).collect()
     });
     assert_eq!([20, 21].map(|it| rounds(&pair, it)), [Some([0, 7]), Some([8, 39])]);
+}
+
+#[test]
+fn rule_results_that_the_promoted_source_has_ended_do_not_count_as_series_that_it_lacks() {
+    let pair = play(|_, source, round, second| {
+        let results = (20..60).filter_map(|series| match (source, round.cmp(&EVENT)) {
+            (A, Ordering::Equal) => Some(marker(series, second + 1)),
+            (A, Ordering::Greater) => None,
+            _ => Some(value(series, second + 1)),
+        });
+        scrape(false, second).into_iter().chain(results).collect()
+    });
+    assert_eq!(pair.ledger.overlap(B).map(|it| it.percent_with(A)), Some(100));
 }
 
 #[test]

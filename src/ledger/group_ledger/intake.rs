@@ -652,6 +652,13 @@ impl GroupLedger {
         else {
             return;
         };
+        // A replica that has ended a rule's result or an alert lacks nothing: it has computed another.
+        if !series.estimator.is_scraped()
+            && self.sources[own].scrapes_since.is_some()
+            && series.newest().any(|it| it.is_marker() && it.source() != own)
+        {
+            return;
+        }
         let mut overlap = self.sources[own].overlap.take().unwrap_or_else(|| {
             let reached = self.sources[own].reached.max(sample.time()).min(self.present);
             OverlapCount::new(now, Millis(self.present.abs_diff(reached)))
