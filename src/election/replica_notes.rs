@@ -40,7 +40,7 @@ impl ReplicaNote {
         ReplicaNote::fault(
             format!(
                 "'{promoted}' and '{standby}' send the same series except for the label '{names}', \
-                 so after a failover the storage has each series twice"
+                 so only the promoted one is stored, and after a failover the storage has each series twice"
             ),
             format!(
                 "If they are replicas, set --replica-labels {flag}. If they are servers of two \

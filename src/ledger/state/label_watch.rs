@@ -65,6 +65,8 @@ const TARGET_LABELS: [&[u8]; 3] = [b"__name__", b"instance", b"job"];
 /// Substring of all common replica label names: `__replica__`, `prometheus_replica`,
 /// `rule_replica`.
 const USUAL_NAME: &[u8] = b"replica";
+/// After these, the name stands for several replicas: `replicaset`, `replica_set`, `replication_group`.
+const OTHER_ENDINGS: [&[u8]; 3] = [b"s", b"_set", b"t"];
 
 type Text = Box<[u8]>;
 
@@ -503,7 +505,10 @@ impl WatchedSource {
 }
 
 fn has_usual_name(label: &[u8]) -> bool {
-    memchr::memmem::find(label, USUAL_NAME).is_some()
+    let label = label.to_ascii_lowercase();
+    memchr::memmem::find_iter(&label, USUAL_NAME)
+        .map(|at| &label[at + USUAL_NAME.len()..])
+        .any(|rest| !OTHER_ENDINGS.iter().any(|it| rest.starts_with(it)))
 }
 
 fn has_remote_target(example: &LabelSet) -> bool {
@@ -686,6 +691,15 @@ mod tests {
             assert!(!round() && (0..30).all(|_| round()));
             assert_eq!(group.watch.pair(A, B).map(Pair::labels).unwrap_or_default(), names);
         }
+    }
+
+    #[test]
+    fn a_label_that_names_a_set_of_replicas_is_no_usual_replica_label() {
+        let is_usual = |name: &str| has_usual_name(name.as_bytes());
+        assert!(["replica", "rule_replica", "replica_id", "replicaName"].into_iter().all(is_usual));
+        assert!(
+            !["replica_set", "replicaSet", "replication_group", "pod"].into_iter().any(is_usual)
+        );
     }
 
     #[test]

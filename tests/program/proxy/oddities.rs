@@ -112,7 +112,8 @@ fn replicas_that_differ_in_a_label_are_reported_with_the_flag_that_takes_it_out(
     let endpoint = Endpoint::storage();
     let node = Node::start(&endpoint);
     let mut sources = [("a", 5), ("b", 1)].map(|it| (it, Client::connect(node.address)));
-    let told = "'a' and 'b' send the same series except for the label 'replica', so after a failover \
+    let told = "'a' and 'b' send the same series except for the label 'replica', so only the promoted one is stored, \
+                and after a failover \
                 the storage has each series twice. If they are replicas, set --replica-labels replica. If they are \
                 servers of two sites, give each its own highlander_group. That flag replaces the default list, so \
                 add any other replica label that you use.";
