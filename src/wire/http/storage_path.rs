@@ -88,6 +88,7 @@ const ROUTES: &[(Purpose, Match, &[&str])] = &[
     ]),
     (Read, Part, &["graphite", "query", "user_limits", "user_stats", "vmalert"]),
     (Read, Word, &["read", "render", "select"]),
+    (Administration, End, &["/api/v1/status/config"]),
     (Administration, Tree, &[
         "/api/v1/admin/", "/api/v1/alert", "/api/v1/blocks/", "/api/v1/upload/",
         "/api/v1/user-overrides/", "/v1/rules/", "/api/prom/rules/", "/api/v2/buckets/",

@@ -252,5 +252,6 @@ fn administration_and_reads_of_a_local_storage_need_a_listed_path() {
         ];
         assert_eq!(answers.map(|it| it.status), expected, "{listen} {listed:?}");
         assert_eq!(endpoint.got().len(), expected.iter().filter(|it| **it == 204).count());
+        assert_eq!(ask(&proxy, "GET /api/v1/status/config", "", b"").status, expected[2]);
     }
 }
