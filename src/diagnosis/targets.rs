@@ -134,6 +134,9 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
         let kind =
             if effect == Effect::OneFormStored { Kind::OddReplica } else { Kind::LackingTargets };
         let mut found = kind.found(text).of("replica", &source).aspect(is_unsteady);
+        if kind == Kind::OddReplica {
+            found.predicate = "is labelling targets differently";
+        }
         found.remedy += match effect {
             Effect::Filled => " Another replica fills in meanwhile.",
             Effect::Intended => "",
