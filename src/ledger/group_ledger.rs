@@ -32,6 +32,7 @@ use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
+use crate::election::start::RULES_WARM_UP;
 pub use crate::ledger::attempt::Answer;
 use crate::ledger::attempt::FailingEndpoints;
 use crate::ledger::reports::decisions::Decisions;
@@ -708,6 +709,15 @@ impl GroupLedger {
         let (one, other) = self.sources.slot_of(one).zip(self.sources.slot_of(other))?;
         let count = || CommonTargets::count(self.targets.iter(), &self.sources, [one, other]);
         self.sources.were_replicas(one, other).then(|| count().percent())
+    }
+
+    /// Returns whether a source's targets have lately had other labels than its replica's. Rules and
+    /// alerts start afresh under new labels, so the two have different results for a while.
+    pub fn is_newly_labelled(&self, source: SourceId) -> bool {
+        let since = self.present - RULES_WARM_UP.0 as i64;
+        self.sources
+            .slot_of(source)
+            .is_some_and(|it| self.sources[it].pairing.relabelled_at > Some(since))
     }
 
     /// Records that another process has found a source to be the standby of another.

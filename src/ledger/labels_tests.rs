@@ -144,6 +144,18 @@ fn rule_results_that_the_promoted_source_has_ended_do_not_count_as_series_that_i
 }
 
 #[test]
+fn a_pair_counts_as_newly_labelled_until_ten_minutes_after_the_labels_have_last_differed() {
+    for (changed, expected) in [([EVENT, 24], true), ([24, EVENT], true), ([99, 99], false)] {
+        let mut pair = play(|_, source, round, second| {
+            scrape(round >= changed[usize::from(source == B)], second)
+        });
+        assert_eq!(pair.ledger.is_newly_labelled(B), expected, "{changed:?}");
+        pair.ledger.set_present(UnixMillis(1000 * (16 * 27 + 600)));
+        assert!(!pair.ledger.is_newly_labelled(B), "{changed:?}");
+    }
+}
+
+#[test]
 fn a_failover_stores_the_new_labels_only_for_the_rounds_that_the_lost_source_has_not_stored() {
     // The labels differ in `up` too, or only in one series, as after an upgrade that renames buckets.
     for (has_new_up, changed) in [(true, EVENT), (true, 19), (false, EVENT)] {

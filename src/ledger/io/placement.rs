@@ -140,6 +140,7 @@ impl Placement {
                 && !self.is_behind(other, id)
                 // After a new external label, the other one seems to send its old series for two more rounds.
                 && self.overlap_counts.get(&other).is_some_and(|it| it.has_any_with(id))
+                && ![id, other].into_iter().any(|it| ledger.is_newly_labelled(it))
         };
         let mut others =
             replicas.map(|(_, it)| it.id).filter(|it| *it != id && ranking.is_live(*it));
