@@ -69,6 +69,7 @@ impl Cause {
             Meaning::Failed => OUTAGE,
             Meaning::Denied => "denied",
             Meaning::NotFound => "not found",
+            Meaning::Intercepted => "intercepted",
             Meaning::RateLimit | Meaning::OverBurst => "rate limit",
             Meaning::SeriesLimit => "series limit",
             Meaning::TooLarge => "too large",
@@ -93,6 +94,7 @@ impl Cause {
             Cause::Answer(answer) => match (answer.meaning, answer.status) {
                 (Meaning::RateLimit, _) => "is rate limiting",
                 (Meaning::SeriesLimit, _) => "is at its limit of series",
+                (Meaning::Intercepted, _) => "is turning requests away",
                 (_, WriteStatus::Denied) => "is denying access",
                 (_, WriteStatus::Failed) => "is failing",
                 _ => "is rejecting requests",
@@ -139,7 +141,7 @@ impl Storage {
     pub(super) fn turns_away(&self, group: &GroupName, time: Time) -> bool {
         let is_turned_away = |message: &str| {
             let meaning = WriteAnswer::of_message(message).map(|it| it.meaning);
-            matches!(meaning, Some(Meaning::Denied | Meaning::NotFound))
+            matches!(meaning, Some(Meaning::Denied | Meaning::NotFound | Meaning::Intercepted))
         };
         let waits = |WaitingSender { waiting, names }: &WaitingSender| {
             waiting.place <= WaitingPlace::Hold

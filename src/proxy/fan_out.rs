@@ -103,7 +103,7 @@ pub async fn send(
     result
 }
 
-/// Returns whether a 401, 403 or 404 is an outage for this request: its sender would wait that out,
+/// Returns whether a denial, such as 401 or 404, is an outage for this request: its sender would wait that out,
 /// and no replica has another URL or login by which it could fill in.
 pub fn is_denial_an_outage(
     core: &Core,
@@ -118,7 +118,7 @@ pub fn is_denial_an_outage(
         let mut logins = sources.iter().filter_map(|it| it.credentials.current());
         let first = logins.next();
         all.iter().all(|it| all[0].differences(it).into_iter().next().is_none())
-            && (status == 404 || logins.all(|it| Some(it) == first))
+            && (!matches!(status, 401 | 403) || logins.all(|it| Some(it) == first))
     }
 }
 

@@ -5,10 +5,10 @@
 //! ledger may retry a part of a request, or more than it, so a retry is recognised by its times and
 //! not by its bytes.
 //!
-//! While one of three Receives is down, and another has newer samples, Thanos answers 500 until the
+//! While one of three Receives is down, and another has newer samples, Thanos answers 500 or 503 until the
 //! first is back. The newer samples may be a dead replica's, which a replica that writes directly
 //! would never meet. But a real outage can quote a conflict too, and must not drain a queue. So after
-//! a grace that 500 is final only with further evidence: see [`ConflictHistory::on_failed_conflict`].
+//! a grace that 5xx is final only with further evidence: see [`ConflictHistory::on_failed_conflict`].
 //!
 //! # Limits
 //!

@@ -203,7 +203,7 @@ impl Delivery {
                 let mut history = conflicts.history();
                 (history.on_failed_conflict(&span, retrier, taken_at, now, unix_now), span)
             }),
-            WriteStatus::Failed | WriteStatus::Throttled => {
+            WriteStatus::Failed | WriteStatus::Throttled | WriteStatus::Denied => {
                 to.on_maybe_kept(request);
                 None
             }

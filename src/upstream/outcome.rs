@@ -43,7 +43,7 @@ pub enum Outcome {
     Unsupported,
     /// A 413, or another 4xx that is about the size of the request.
     TooLarge,
-    /// 401, 403 or 404.
+    /// A 4xx that is not about the data, such as 401 or 404.
     Denied,
     /// 429.
     Throttled { retry_after: Option<Millis>, quota: LimitKind },

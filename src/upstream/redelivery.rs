@@ -1,7 +1,8 @@
 //! Delivers a queued or held request, which has already been acknowledged to its source.
 //!
-//! The source will not resend it, so retrying is our job. After 401, 403 or 404 we use the same
-//! source's newest credentials. If it is too large, we split it in half. A failed attempt keeps only
+//! The source will not resend it, so retrying is our job. The [table of answers](crate::wire::http::meaning)
+//! says whether that can help. After a denial we use the same source's
+//! newest credentials. If it is too large, we split it in half. A failed attempt keeps only
 //! the unsent pieces, so that the retry repeats nothing that was stored.
 
 use std::fmt;
@@ -101,8 +102,16 @@ impl Redelivery {
             let delivery = delivery.with_history(&piece, Retrier::Highlander, to);
             self.losses.invalid_samples += delivery.invalid_samples;
             let (mut failed, status) = (None, delivery.status());
+            let is_final = delivery.answer().is_some_and(|it| !it.is_worth_a_retry());
             let rejection = || UndeliverableReason::ByEndpoint(delivery.message());
-            let (outcome, is_answered) = (delivery.outcome, delivery.is_answered());
+            let outcome = match delivery.outcome {
+                // A sender would drop the request, but we can wait for this limit as for that of a rate.
+                Outcome::Throttled { retry_after, .. } if !is_final => {
+                    Outcome::Throttled { retry_after, quota: LimitKind::Rate }
+                }
+                outcome => outcome,
+            };
+            let is_answered = delivery.is_answered();
             let halves = self.may_be_too_large(&delivery).then(|| self.halves(&piece, bytes_max));
             match (halves.flatten(), delivery.error) {
                 _ if outcome.is_acknowledged() => self.unsplittable_count = 0,
@@ -113,7 +122,10 @@ impl Redelivery {
                 _ if outcome == Outcome::TooLarge => {
                     self.on_rejected(&piece, LossCause::Denied, rejection(), to)
                 }
-                _ if status == Some(WriteStatus::Rejected) || outcome == Outcome::GivenUp => {
+                // The caller knows whether the sender would have retried a 429.
+                _ if is_final && status != Some(WriteStatus::Throttled)
+                    || outcome == Outcome::GivenUp =>
+                {
                     self.on_rejected(&piece, LossCause::Rejected, rejection(), to)
                 }
                 (_, Some(error)) if error.is_final() => {
@@ -145,9 +157,8 @@ impl Redelivery {
         Ok(self.losses.clone())
     }
 
-    /// Like [`Redelivery::try_once`], but drops each piece that hits the endpoint's series limit,
-    /// as Prometheus does. Mimir has already stored the known series, and a retry would block all
-    /// later requests.
+    /// Like [`Redelivery::try_once`], but drops each piece that hits a limit of series at which
+    /// the known series are stored. Its retries would block all later requests.
     pub async fn try_within_series_limit(
         &mut self,
         to: Recipient<'_>,

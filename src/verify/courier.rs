@@ -177,6 +177,7 @@ impl Courier {
                 }
                 Meaning::Denied
                 | Meaning::NotFound
+                | Meaning::Intercepted
                 | Meaning::UnknownVersion
                 | Meaning::NotElected => return Err(Failure::Fatal(refusal.with_remedy())),
                 _ => self.give_up(&rounds, &refusal, shipment),

@@ -2,9 +2,10 @@
 //!
 //! A status alone says little. Cortex answers 400 to a sample that is too old, to one that is too new,
 //! at its limit of series and to a body that is too large. Thanos answers 429 at its limit of series,
-//! and 500 to a conflict while one of its Receives is down. So the text decides the [`Meaning`].
+//! and a 5xx to a conflict while one of its Receives is down. So the text decides the [`Meaning`], and
+//! what the storage has [`Kept`]. The two say whether a request [is worth a retry](WriteAnswer::is_worth_a_retry).
 //!
-//! Senders never read the text: Prometheus retries that 500 for ever. So [`WriteStatus`] stands
+//! Senders never read the text: Prometheus retries that 5xx for ever. So [`WriteStatus`] stands
 //! beside the meaning, and says what a sender does next.
 
 use std::ops::RangeInclusive;
@@ -37,12 +38,14 @@ pub enum Meaning {
     /// A rate limit, or a 429 that names no limit. Cortex says this of a request over its burst too:
     /// see [`may_be_over_burst`].
     RateLimit,
-    /// New series are refused, and every retry gets the same answer.
+    /// New series are refused, or with Thanos all series, until the tenant has fewer.
     SeriesLimit,
     /// The credentials or the tenant are refused.
     Denied,
     /// The path or the tenant is unknown.
     NotFound,
+    /// Something in front of the storage has answered in its place, such as a maintenance page or a login.
+    Intercepted,
     /// The storage has this sample's time, or a newer sample of its series.
     Conflict,
     /// The storage does not know this version or encoding of remote write.
@@ -69,11 +72,11 @@ pub enum Kept {
 pub enum WriteStatus {
     /// 2xx: the storage has accepted the request.
     Taken,
-    /// 400, 409 and unknown 4xx: the storage has decided, and may have stored a part.
+    /// 400, 409, 415 and 422: the storage has decided, and may have stored a part.
     Rejected,
     /// 413.
     TooLarge,
-    /// 401, 403 and 404: the answer is about the credentials or the URL, and not about the data.
+    /// Any other 4xx: the answer is about the credentials, the URL or the way there, and not about the data.
     Denied,
     /// 429.
     Throttled,
@@ -84,9 +87,10 @@ pub enum WriteStatus {
 /// A row fits an answer with one of its statuses and, unless it has none, one of its phrases.
 struct Row(&'static [RangeInclusive<u16>], &'static [&'static str], Meaning, Kept);
 
-/// Thanos says 409 where the others say 400. It says 500 if a Receive is down, and the others differ.
-/// Its 503 may quote a conflict too, but then some series have reached no Receive at all.
-const ABOUT_SAMPLES: &[RangeInclusive<u16>] = &[400..=400, 409..=409, 422..=422, 500..=500];
+/// Thanos says 409 where the others say 400. While a Receive is down it says 500, and since 0.42 503.
+const ABOUT_SAMPLES: &[RangeInclusive<u16>] = &[400..=400, 409..=409, 422..=422, 500..=599];
+/// Mimir can be set to answer 529 in place of 429.
+const AT_LIMIT: &[RangeInclusive<u16>] = &[429..=429, 529..=529];
 /// The words of gRPC and of Cortex for a message over their limit.
 const LARGER_THAN_MAX: &str = "larger than max";
 
@@ -107,24 +111,25 @@ const WRITES: &[Row] = {
         Row(&[400..=400], &[LARGER_THAN_MAX, "max-write-message-size", "maxinsertrequestsize"], TooLarge, Nothing),
         // The message for one ingester was too large. Others may have got theirs.
         Row(&[500..=500], &[LARGER_THAN_MAX], TooLarge, MaybePart),
-        Row(&[429..=429], &["burst size limit"], OverBurst, Nothing),
+        Row(AT_LIMIT, &["burst size limit"], OverBurst, Nothing),
         // Cortex stores the floats of such a request.
         Row(&[429..=429], &["native histogram ingestion rate"], RateLimit, MaybePart),
         Row(&[429..=429], &["above active series limit"], SeriesLimit, Nothing),
         Row(&[400..=400, 429..=429, 500..=599], &["series limit", "err-mimir-ingester-max-series"], SeriesLimit, MaybePart),
-        Row(&[429..=429], &[" rate ", "second"], RateLimit, Nothing),
+        Row(AT_LIMIT, &[" rate ", "second"], RateLimit, Nothing),
         Row(&[429..=429], &[" series ", " timeseries "], SeriesLimit, MaybePart),
         Row(&[429..=429], &[], RateLimit, Nothing),
-        // Mimir can be set to answer 529 in place of 429.
-        Row(&[529..=529], &["rate limit"], RateLimit, Nothing),
         Row(ABOUT_SAMPLES, &["too far in the future", "timestamp too new"], TooNew, MaybePart),
         Row(ABOUT_SAMPLES, &["timestamp too old", "too far in the past"], BeyondMaxAge, MaybePart),
         Row(ABOUT_SAMPLES, &["too old", "too-old", "out of bounds"], TooOld, MaybePart),
         Row(&[400..=400, 409..=409], &["out of order labels", "duplicate label", "empty name or value"], Rejected, MaybePart),
         Row(ABOUT_SAMPLES, &["out of order sample", "sample-out-of-order", "duplicate sample", "sample-duplicate-timestamp"], Conflict, MaybePart),
         Row(&[409..=409], &[], Conflict, MaybePart),
-        Row(&[500..=500], &["code = alreadyexists"], Conflict, MaybePart),
-        Row(&[400..=499], &[], Rejected, MaybePart),
+        Row(&[500..=599], &["code = alreadyexists"], Conflict, MaybePart),
+        Row(&[400..=400, 422..=422], &[], Rejected, MaybePart),
+        // A gateway has stopped waiting for the storage.
+        Row(&[408..=408, 499..=499], &[], Intercepted, MaybePart),
+        Row(&[400..=499], &[], Intercepted, Nothing),
     ]
 };
 
@@ -141,7 +146,7 @@ const QUERIES: &[Row] = {
         Row(&[400..=400, 422..=422, 500..=599], &[LARGER_THAN_MAX, "larger than the max", "resourceexhausted", "violated (got"], ResultTooLarge, Nothing),
         // Prometheus and Thanos answer 422 to any error of the execution.
         Row(&[422..=422], &["deadline exceeded"], Failed, Nothing),
-        Row(&[422..=422], &["too many", "exceed", "limit", "more than"], ResultTooLarge, Nothing),
+        Row(&[422..=422], &["too many", "exceed", "limit", "more than", "too long in evaluation"], ResultTooLarge, Nothing),
         Row(&[429..=429], &[], RateLimit, Nothing),
         Row(&[500..=500, 502..=504], &[], Failed, Nothing),
     ]
@@ -158,8 +163,8 @@ impl WriteAnswer {
     };
     /// A 200 with an HTML page, as from a login in front of the storage.
     pub const WEB_PAGE: WriteAnswer = WriteAnswer {
-        status: WriteStatus::Rejected,
-        meaning: Meaning::Rejected,
+        status: WriteStatus::Denied,
+        meaning: Meaning::Intercepted,
         kept: Kept::Nothing,
     };
 
@@ -168,15 +173,25 @@ impl WriteAnswer {
         let Some(&Row(.., meaning, kept)) = find(WRITES, status, text) else {
             return WriteAnswer::MISSING;
         };
-        let status = match status {
-            _ if meaning == Meaning::Taken => WriteStatus::Taken,
-            401 | 403 | 404 => WriteStatus::Denied,
-            413 => WriteStatus::TooLarge,
-            429 => WriteStatus::Throttled,
-            500.. => WriteStatus::Failed,
+        let status = match (status, meaning) {
+            (_, Meaning::Taken) => WriteStatus::Taken,
+            (_, Meaning::Denied | Meaning::NotFound | Meaning::Intercepted) => WriteStatus::Denied,
+            (413, _) => WriteStatus::TooLarge,
+            (429, _) => WriteStatus::Throttled,
+            (500.., _) => WriteStatus::Failed,
             _ => WriteStatus::Rejected,
         };
         WriteAnswer { status, meaning, kept }
+    }
+
+    /// Returns whether the cause can pass, so that the same request may be stored later.
+    pub fn is_worth_a_retry(self) -> bool {
+        match (self.status, self.meaning) {
+            (WriteStatus::Failed | WriteStatus::Denied, _) | (_, Meaning::RateLimit) => true,
+            // Where the known series are stored, a retry for the new ones would hold them up.
+            (_, Meaning::SeriesLimit) => self.kept == Kept::Nothing,
+            _ => false,
+        }
     }
 
     /// Reads an error as the status, the list of losses and other nodes keep it: "answers 400: out of
@@ -233,6 +248,9 @@ impl Meaning {
             }
             Meaning::Denied => "Check the credentials and the tenant.",
             Meaning::NotFound => "Check the path of the URL, and the tenant.",
+            Meaning::Intercepted => {
+                "Check the URL, and any gateway or login in front of the storage."
+            }
             Meaning::Conflict => concat!(
                 "The storage has these times or newer ones. Unless a second sender writes the same \
                  series, let it take older samples: ",

@@ -101,7 +101,8 @@ fn the_answers_that_thanos_0_41_gave() {
         (413, "too many samples", TooLarge, Nothing),
         (413, "write request too large", TooLarge, Nothing),
         (500, &format!("2 errors: add 1 samples: out of order sample; {down}"), Conflict, MaybePart),
-        (503, &format!("3 errors: add 1 samples: out of order sample; {down}; {down}"), Failed, MaybePart),
+        (503, &format!("3 errors: add 1 samples: out of order sample; {down}; {down}"), Conflict, MaybePart),
+        (503, down, Failed, MaybePart),
     ]);
 }
 
@@ -122,6 +123,17 @@ fn the_answers_in_the_source_of_thanos_0_41() {
 
 #[test]
 #[rustfmt::skip]
+fn the_answers_in_the_sources_of_thanos_0_42_and_cortex_1_22() {
+    assert_writes(&[
+        (503, "2 errors: add 1 samples: out of order sample; rpc error: code = Unavailable", Conflict, MaybePart),
+    ]);
+    assert_queries(&[
+        (422, "query timed out: query spent too long in evaluation", ResultTooLarge),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
 fn the_answers_in_the_source_of_mimir() {
     assert_writes(&[
         (202, "replicas did not match, rejecting sample: replica=b, elected=a", NotElected, Nothing),
@@ -136,6 +148,7 @@ fn the_answers_in_the_source_of_mimir() {
         (429, "the tenant exceeded the active series limit, set to 10. 2 series were rejected", SeriesLimit, MaybePart),
         (429, "the tenant exceeded the ingestion rate limit, set to 10 items/s with a maximum allowed burst of 20", RateLimit, Nothing),
         (429, "the tenant exceeded the ingestion burst size limit, set to 20, with 30 items", OverBurst, Nothing),
+        (529, "the tenant exceeded the ingestion burst size limit, set to 20, with 30 items", OverBurst, Nothing),
         (529, "the tenant exceeded the request rate limit, set to 1 requests/s", RateLimit, Nothing),
     ]);
     assert_queries(&[
@@ -151,7 +164,7 @@ fn an_unknown_text_leaves_the_meaning_to_the_status() {
     let (no, limit) = (Rejected, RateLimit);
     assert_eq!(
         of_write,
-        [Taken, Failed, no, Denied, Denied, NotFound, Conflict, no, limit, Failed, Failed]
+        [Taken, Failed, no, Denied, Denied, NotFound, Conflict, Intercepted, limit, Failed, Failed]
     );
     let of_query = statuses.map(|it| Meaning::of_query(it, "no"));
     assert_eq!(of_query, [Taken, no, no, Denied, Denied, NotFound, no, no, limit, Failed, Failed]);
@@ -163,6 +176,16 @@ fn a_sender_retries_a_5xx_whatever_it_means() {
         assert_eq!(WriteAnswer::of(500, text).status, WriteStatus::Failed, "{text}");
     }
     assert_eq!(WriteAnswer::of(202, "replicas did not match").status, WriteStatus::Rejected);
+}
+
+#[test]
+fn a_retry_is_worth_it_if_the_cause_can_pass_and_holds_up_no_stored_series() {
+    let is_worth = |(status, text)| WriteAnswer::of(status, text).is_worth_a_retry();
+    let passing = [401, 404, 405, 408, 421, 429, 499, 500, 503].map(|it| (it, ""));
+    assert!(passing.into_iter().all(is_worth) && WriteAnswer::WEB_PAGE.is_worth_a_retry());
+    assert!(![204, 400, 409, 413, 415, 422].map(|it| (it, "")).into_iter().any(is_worth));
+    assert!(is_worth((429, "tenant is above active series limit")));
+    assert!(!is_worth((429, "the tenant exceeded the active series limit, set to 10")));
 }
 
 #[test]

@@ -3,15 +3,20 @@
 use httparse::Header;
 
 use crate::wire::http::answer::header_values;
+use crate::wire::http::meaning::{WriteAnswer, WriteStatus};
 
 /// Prometheus drops a request on any 4xx, but vmagent only on 400, 409 and 415. A 413 does not count
-/// as retried, because no retry of it can succeed.
+/// as retried, nor a 422, because no retry of it can succeed.
 pub fn is_retried(head: &[u8], status: u16) -> bool {
-    matches!(status, 401 | 403 | 404 | 429)
+    status >= 400
+        && matches!(
+            WriteAnswer::of(status, "").status,
+            WriteStatus::Denied | WriteStatus::Throttled
+        )
         && header_values(head, b"user-agent").any(|it| it.starts_with(b"vmagent"))
 }
 
-/// Returns whether the status is a 401, 403 or 404 that this sender waits out, as it would a 5xx.
+/// Returns whether the status is a denial, such as 401 or 404, that this sender waits out, as it would a 5xx.
 pub fn is_denial_retried(head: &[u8], status: u16) -> bool {
     status != 429 && is_retried(head, status)
 }

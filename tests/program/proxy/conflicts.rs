@@ -1,5 +1,5 @@
 //! A storage that keeps a part of a request that it fails, and later answers with a conflict. The
-//! messages are those of Thanos 0.41.
+//! messages are those of Thanos 0.41 and 0.42.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::sleep;
@@ -120,10 +120,10 @@ fn a_conflict_at_the_endpoint_that_had_taken_a_retried_request_is_no_loss() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
-fn held_samples_that_get_a_500_for_being_old_do_not_block_their_series() {
+fn held_samples_that_get_a_5xx_for_being_old_do_not_block_their_series() {
     let at = now_ms();
     let storage = Storage::start(move |got| match got.points.contains(&("s0".into(), at)) {
-        true => Verdict::refuse(500, SPLIT),
+        true => Verdict::refuse(503, SPLIT),
         false => Verdict::take(),
     });
     let rig = Rig::start(&storage, Way::Direct);

@@ -53,8 +53,8 @@ fn files_set_aside(folder: &Folder) -> usize {
 }
 
 #[test]
-fn a_queue_keeps_what_is_answered_401_403_or_404_and_the_status_says_so() {
-    for status in [401, 403, 404] {
+fn a_queue_keeps_what_gets_a_4xx_that_is_not_about_the_data_and_the_status_says_so() {
+    for status in [401, 403, 404, 405, 408, 421, 499] {
         let (storage, is_well) = until_well(move |_| Verdict::refuse(status, "not you"));
         let rig = start(&storage, Folder::new());
         assert_eq!([1, 2].map(|at| push(&rig, "a", "Bearer t", at)), [204; 2]);
@@ -68,6 +68,26 @@ fn a_queue_keeps_what_is_answered_401_403_or_404_and_the_status_says_so() {
         is_well.store(true, Ordering::SeqCst);
         until("both arrive", || storage.times("a") == [1, 2]);
         assert_eq!(rig.count("queue_requests_rejected"), 0);
+        rig.stop();
+    }
+}
+
+#[test]
+fn acknowledged_requests_outlast_a_web_page_and_a_limit_of_series_that_keeps_nothing() {
+    let page =
+        || Verdict::refuse_with(200, "Content-Type: text/html\r\n", "<title>Sign in</title>");
+    let limit = || Verdict::refuse(429, "tenant is above active series limit");
+    let answers: [(fn() -> Verdict, _); 3] =
+        [(page, Way::Queued), (limit, Way::Queued), (limit, Way::Direct)];
+    for (answer, way) in answers {
+        let (storage, is_well) =
+            until_well(move |got| if got.has("held") { answer() } else { Verdict::take() });
+        let (rig, at) = (Rig::start(&storage, way), now_ms());
+        let _new = fail_over(&rig.proxy, "", &[scrape(&["held"], at)]);
+        let before = storage.requests();
+        until("it is retried", || storage.requests() >= before + 3);
+        is_well.store(true, Ordering::SeqCst);
+        until("it arrives", || storage.times("held") == [at]);
         rig.stop();
     }
 }

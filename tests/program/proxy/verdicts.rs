@@ -175,7 +175,7 @@ fn a_removed_queue_is_reported() {
 #[test]
 fn a_sign_in_page_is_a_loss_and_a_bare_ok_is_none() {
     for (body, expected) in
-        [("<!doctype html><title>Sign in</title>", &["rejected"][..]), ("OK", &[])]
+        [("<!doctype html><title>Sign in</title>", &["denied"][..]), ("OK", &[])]
     {
         let storage =
             Storage::start(move |_| Verdict::refuse_with(200, "Content-Type: text/html\r\n", body));

@@ -3,9 +3,9 @@
 //! | the endpoint | the record |
 //! | --- | --- |
 //! | takes it | ends |
-//! | rejects it, as with 400, 409, and 429 at a limit of series | ends, and is counted |
+//! | rejects it, as with 400, 409, and 429 at a limit of new series | ends, and is counted |
 //! | answers another 429, 3xx or 5xx, or not at all | is tried again for ever, and the queue waits |
-//! | denies it with 401, 403 or 404 | is tried again, and then [set aside](crate::queue::set_aside) |
+//! | denies it, as with 401, 404 or a web page | is tried again, and then [set aside](crate::queue::set_aside) |
 
 use std::io;
 
