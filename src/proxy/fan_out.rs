@@ -29,7 +29,7 @@ use crate::upstream::endpoint::{Ending, Recipient, SendContext, WaitingPlace};
 use crate::upstream::exchange::SendError;
 use crate::upstream::outcome::{Outcome, Response, Severity, whole_seconds};
 use crate::wire::http::answer::AnswerHead;
-use crate::wire::http::meaning::WriteStatus;
+use crate::wire::http::meaning::{Kept, WriteStatus};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::HeadForm;
 use crate::wire::http::user_agent::{is_denial_retried, is_retried};
@@ -182,7 +182,7 @@ pub fn expect_duplicates(
     let slot = &core.deadlines.slot();
     for (id, outcome) in outcomes {
         if matches!(outcome, Outcome::Stored | Outcome::StoredChanged | Outcome::AssumedStored) {
-            Recipient { context, slot, id, may_send: &|| false }.on_maybe_kept(request);
+            Recipient { context, slot, id, may_send: &|| false }.on_kept(request, Kept::All);
         }
     }
 }

@@ -3,7 +3,8 @@
 //! A storage of several servers may keep a part of a request that it fails. Thanos then answers the
 //! retry with 409, and stores the rest. Nothing is lost, so that is listed as an assumption. The
 //! ledger may retry a part of a request, or more than it, so a retry is recognised by its times and
-//! not by its bytes.
+//! not by its bytes. Prometheus keeps nothing of a request with a conflict, so there the retry is no
+//! loss only if the earlier attempt got a 2xx.
 //!
 //! While one of three Receives is down, and another has newer samples, Thanos answers 500 or 503 until the
 //! first is back. The newer samples may be a dead replica's, which a replica that writes directly
@@ -23,6 +24,7 @@ use crate::base::limits::{KNOWN_SOURCES_MAX, RETRY_AFTER_MAX, SENDER_BACKLOG_MAX
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::finding::GroupLabels;
+use crate::wire::http::meaning::Kept;
 
 /// A server that restarts may be back in this time. With the pause before the next retry, it fits into
 /// the 20 s that a disturbance may cost.
@@ -54,6 +56,8 @@ struct MaybeKept {
     group: GroupLabels,
     /// The newest sample of these requests.
     newest: UnixMillis,
+    /// The newest sample of those that the storage has acknowledged. Another endpoint has failed them.
+    stored_until: Option<UnixMillis>,
     failed_at: UnixMillis,
 }
 
@@ -104,16 +108,18 @@ impl Conflicts {
 }
 
 impl ConflictHistory {
-    /// Records a request that will be retried, and of which the storage may have a part.
-    pub fn on_maybe_kept(&mut self, request: RequestSpan, now: UnixMillis) {
-        let before = self.kept.remove(&request.source).map(|it| it.newest);
+    /// Records a request that will be retried, although the storage has `kept` some or all of it.
+    pub fn on_kept(&mut self, request: RequestSpan, kept: Kept, now: UnixMillis) {
+        let before = self.kept.remove(&request.source);
         if before.is_none() {
             self.kept.retain(|_, it| it.is_recent(now));
         }
         let newest = request.newest.min(now.after(CLOCK_AHEAD_MAX));
-        let newest = before.map_or(newest, |it| it.max(newest));
+        let stored_until = before.as_ref().and_then(|it| it.stored_until);
+        let stored_until = stored_until.max((kept == Kept::All).then_some(newest));
+        let newest = before.map_or(newest, |it| it.newest.max(newest));
         if self.kept.len() < KNOWN_SOURCES_MAX {
-            let kept = MaybeKept { group: request.group, newest, failed_at: now };
+            let kept = MaybeKept { group: request.group, newest, stored_until, failed_at: now };
             self.kept.insert(request.source, kept);
         }
     }
@@ -123,6 +129,12 @@ impl ConflictHistory {
         self.kept.get(&request.source).is_some_and(|it| {
             it.reaches(request, now) && request.newest <= it.newest.max(it.failed_at)
         })
+    }
+
+    /// Returns whether a request repeats only samples of its source that the storage has acknowledged.
+    pub fn is_retry_of_stored(&self, request: &RequestSpan, now: UnixMillis) -> bool {
+        let kept = self.kept.get(&request.source).filter(|it| it.is_recent(now));
+        kept.is_some_and(|it| it.stored_until >= Some(request.newest))
     }
 
     /// Decides about a 5xx that says that the storage has newer samples. After the grace it is final
@@ -187,7 +199,7 @@ mod tests {
     /// Source 1 of group "g" has failed at time 100, with samples from 50 to 60.
     fn after_failure() -> ConflictHistory {
         let mut history = ConflictHistory::default();
-        history.on_maybe_kept(request(1, "g", [50, 60]), UnixMillis(100));
+        history.on_kept(request(1, "g", [50, 60]), Kept::MaybePart, UnixMillis(100));
         history
     }
 
@@ -214,7 +226,7 @@ mod tests {
     #[test]
     fn a_sample_from_the_future_does_not_make_all_later_requests_retries() {
         let mut history = ConflictHistory::default();
-        history.on_maybe_kept(request(1, "g", [0, i64::MAX]), UnixMillis(0));
+        history.on_kept(request(1, "g", [0, i64::MAX]), Kept::MaybePart, UnixMillis(0));
         let is_retry = |at| history.is_retry(&request(1, "g", [at; 2]), UnixMillis(at));
         assert_eq!([60_000, 60_001].map(is_retry), [true, false]);
     }

@@ -189,22 +189,26 @@ impl Delivery {
             Some(error) => error.may_have_arrived().then_some(WriteAnswer::MISSING),
             None => self.answer(),
         };
-        let Some(WriteAnswer { status, meaning, kept: Kept::MaybePart }) = answer else {
+        let Some(WriteAnswer { status, meaning, kept }) = answer else {
             return self;
         };
         let (conflicts, unix_now) = (&to.endpoint().history.conflicts, to.context.clock.unix_now());
         let fate = match status {
             WriteStatus::Rejected if meaning == Meaning::Conflict => {
-                let is_retry = |it: &RequestSpan| conflicts.history().is_retry(it, unix_now);
+                let is_retry = |it: &RequestSpan| match kept {
+                    Kept::Nothing => conflicts.history().is_retry_of_stored(it, unix_now),
+                    Kept::All | Kept::MaybePart => conflicts.history().is_retry(it, unix_now),
+                };
                 to.span_of(request).filter(is_retry).map(|it| (Fate::AssumedStored, it))
             }
+            _ if kept == Kept::Nothing => None,
             WriteStatus::Failed if meaning.is_superseded() => to.span_of(request).map(|span| {
                 let (taken_at, now) = (conflicts.taken_at(), to.context.now());
                 let mut history = conflicts.history();
                 (history.on_failed_conflict(&span, retrier, taken_at, now, unix_now), span)
             }),
             WriteStatus::Failed | WriteStatus::Throttled | WriteStatus::Denied => {
-                to.on_maybe_kept(request);
+                to.on_kept(request, kept);
                 None
             }
             _ => None,
@@ -434,12 +438,12 @@ fn refuses_version(
 }
 
 impl Recipient<'_> {
-    /// Records that a request will be retried, although the endpoint may have stored some of it.
+    /// Records that a request will be retried, although the endpoint has `kept` some or all of it.
     #[cold]
-    pub fn on_maybe_kept(self, request: &WriteRequest) {
+    pub fn on_kept(self, request: &WriteRequest, kept: Kept) {
         if let Some(span) = self.span_of(request) {
             let now = self.context.clock.unix_now();
-            self.endpoint().history.conflicts.history().on_maybe_kept(span, now);
+            self.endpoint().history.conflicts.history().on_kept(span, kept, now);
         }
     }
 

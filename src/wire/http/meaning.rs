@@ -84,7 +84,8 @@ pub enum WriteStatus {
     Failed,
 }
 
-/// A row fits an answer with one of its statuses and, unless it has none, one of its phrases.
+/// A row fits an answer with one of its statuses and, unless it has none, one of its phrases. In a
+/// phrase, a line break stands for the beginning or the end of the text.
 struct Row(&'static [RangeInclusive<u16>], &'static [&'static str], Meaning, Kept);
 
 /// Thanos says 409 where the others say 400. While a Receive is down it says 500, and since 0.42 503.
@@ -123,6 +124,8 @@ const WRITES: &[Row] = {
         Row(ABOUT_SAMPLES, &["timestamp too old", "too far in the past"], BeyondMaxAge, MaybePart),
         Row(ABOUT_SAMPLES, &["too old", "too-old", "out of bounds"], TooOld, MaybePart),
         Row(&[400..=400, 409..=409], &["out of order labels", "duplicate label", "empty name or value"], Rejected, MaybePart),
+        // Prometheus' whole message in remote write 1.0, where it rolls the request back.
+        Row(&[400..=400], &["\n out of order sample \n", "\n duplicate sample for timestamp"], Conflict, Nothing),
         Row(ABOUT_SAMPLES, &["out of order sample", "sample-out-of-order", "duplicate sample", "sample-duplicate-timestamp"], Conflict, MaybePart),
         Row(&[409..=409], &[], Conflict, MaybePart),
         Row(&[500..=599], &["code = alreadyexists"], Conflict, MaybePart),
@@ -291,7 +294,7 @@ pub fn has_read_version_2(text: &str) -> bool {
 }
 
 fn find(rows: &'static [Row], status: u16, text: &str) -> Option<&'static Row> {
-    let text = format!(" {} ", without_label_values(text).to_ascii_lowercase());
+    let text = format!("\n {} \n", without_label_values(text.trim()).to_ascii_lowercase());
     rows.iter().find(|Row(statuses, phrases, ..)| {
         statuses.iter().any(|it| it.contains(&status))
             && (phrases.is_empty() || phrases.iter().any(|it| text.contains(it)))

@@ -24,8 +24,9 @@ fn assert_queries(cases: &[(u16, &str, Meaning)]) {
 fn the_answers_that_prometheus_3_5_3_gave() {
     assert_writes(&[
         (204, "", Taken, All),
-        (400, "out of order sample", Conflict, MaybePart),
-        (400, "duplicate sample for timestamp 1799122780464; overrides not allowed: existing 1, new value 2", Conflict, MaybePart),
+        (400, "out of order sample", Conflict, Nothing),
+        (400, r#"out of order sample for series {__name__="a"}"#, Conflict, MaybePart),
+        (400, "duplicate sample for timestamp 1799122780464; overrides not allowed: existing 1, new value 2", Conflict, Nothing),
         (400, "out of bounds", TooOld, MaybePart),
         (400, "too old sample", TooOld, MaybePart),
         (400, "out of bounds: timestamp is too far in the future", TooNew, MaybePart),

@@ -99,9 +99,28 @@ fn a_retry_that_is_too_old_or_follows_a_rate_limit_is_a_loss() {
     }
 }
 
+/// Like [`restarting`], but Prometheus in remote write 1.0, which keeps nothing of a request with a conflict.
+fn prometheus(first: fn() -> Verdict) -> Storage {
+    let tries = AtomicU64::new(0);
+    Storage::start(move |_| match tries.fetch_add(1, Ordering::SeqCst) {
+        0 => first(),
+        _ => Verdict::refuse(400, "out of order sample\n"),
+    })
+}
+
+#[test]
+fn a_conflict_in_answer_to_a_retry_is_a_loss_if_the_storage_keeps_nothing_of_such_a_request() {
+    let storage = prometheus(|| Verdict::refuse(502, "bad gateway"));
+    let rig = Rig::start(&storage, Way::Queued);
+    let push = request("a", 1, "", &scrape(&names(3), now_ms()));
+    assert_eq!(rig.proxy.connect().ask(&push).status, 204);
+    assert_eq!(await_loss(&rig.proxy)["samples"], 3);
+    rig.stop();
+}
+
 #[test]
 fn a_conflict_at_the_endpoint_that_had_taken_a_retried_request_is_no_loss() {
-    let well = restarting(Verdict::take, CONFLICT);
+    let well = prometheus(Verdict::take);
     let tries = AtomicU64::new(0);
     let shaky = Storage::start(move |_| match tries.fetch_add(1, Ordering::SeqCst) {
         0 => unavailable(),
@@ -113,7 +132,7 @@ fn a_conflict_at_the_endpoint_that_had_taken_a_retried_request_is_no_loss() {
         cli.admin = Some("127.0.0.1:0".into());
     }));
     let (mut source, push) = (proxy.connect(), request("a", 1, "", &scrape(&["s0"], now_ms())));
-    assert_eq!([source.ask(&push).status, source.ask(&push).status], [503, 409]);
+    assert_eq!([source.ask(&push).status, source.ask(&push).status], [503, 400]);
     assert_assumed_and_not_lost(&proxy);
     proxy.running.stop();
 }

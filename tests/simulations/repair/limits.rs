@@ -88,7 +88,7 @@ impl Limits {
         } else if self.is_at_series_limit && is_new {
             Some("per-user series limit of 100 exceeded")
         } else if self.is_fussy && labels.metric() == "threads_count" && time / 1000 % 97 == 0 {
-            Some("duplicate sample for timestamp")
+            Some("err: duplicate sample for timestamp")
         } else {
             None
         }
