@@ -33,7 +33,9 @@ use crate::upstream::hop::Hop;
 use crate::upstream::outcome::Outcome;
 use crate::upstream::relabelling::RelabelError;
 use crate::upstream::{redirect, renewal};
-use crate::wire::http::answer::{self, AnswerHead, RequestMethod, has_written_counts};
+use crate::wire::http::answer::{
+    self, AnswerHead, RequestMethod, has_written_counts, written_samples,
+};
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::meaning::{Kept, Meaning, WriteAnswer, WriteStatus, has_read_version_2};
 use crate::wire::http::redirect::CredentialPolicy;
@@ -333,9 +335,12 @@ impl<'r> RequestFormats<'r> {
         let (is_certain, protocol) = (first.code() != Some(BAD_REQUEST), self.request.protocol());
         let endpoint @ Endpoint { name, history, .. } = to.endpoint();
         let is_refusal = |it: &(_, _)| refuses_version(protocol, endpoint, &it.0, &it.1);
-        if !first.response.as_ref().is_some_and(is_refusal)
-            || !is_certain && self.version_1(to).is_none()
-        {
+        if !first.response.as_ref().is_some_and(is_refusal) {
+            return match is_certain || !self.has_stored_all_samples(&first, to) {
+                true => first,
+                false => Box::pin(self.send_lone_exemplars(first, to)).await,
+            };
+        } else if !is_certain && self.version_1(to).is_none() {
             return first;
         }
         let message = first.message();
@@ -357,6 +362,32 @@ impl<'r> RequestFormats<'r> {
             to.context.log.info(&line);
         }
         delivery
+    }
+
+    /// Returns whether the counts in an answer to remote write 2.0 cover all samples of the request.
+    fn has_stored_all_samples(&self, delivery: &Delivery, to: Recipient<'_>) -> bool {
+        let (request, limit) = (self.request, to.context.decoded_bytes_max);
+        let response = delivery.response.as_ref().filter(|_| request.protocol() == Protocol::V2);
+        response.and_then(|(conn, answer)| written_samples(conn.head_of(answer))).is_some_and(
+            |written| {
+                let sent =
+                    Counts::of_block(Protocol::V2, request.body(), limit, &mut Decoder::default());
+                sent.is_ok_and(|it| u64::from(it.dated()) <= written)
+            },
+        )
+    }
+
+    /// Finishes a request whose samples are stored despite a 400. If that was about the series which
+    /// have only exemplars, they are sent once more in 1.0.
+    async fn send_lone_exemplars(&self, first: Delivery, to: Recipient<'_>) -> Delivery {
+        let are_refused = has_read_version_2(&first.message());
+        first.discard(to.context);
+        if are_refused && let Ok(rest) = self.request.lone_exemplars(to.context.decoded_bytes_max) {
+            let sent = to.send_again(&rest, Counter::Downgraded).await;
+            // A retry would repeat the samples, so a failure costs the exemplars.
+            Delivery::of_sent(sent, to).of_changed_request(to).await.discard(to.context);
+        }
+        Delivery::own(Outcome::StoredChanged)
     }
 
     /// Returns the request converted to remote write 1.0, or `None` if its body can't be decoded.

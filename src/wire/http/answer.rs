@@ -234,15 +234,21 @@ pub fn retry_after(head: &[u8], now: UnixMillis) -> Option<Millis> {
     Some(Millis(u64::try_from(ahead).unwrap_or_default()))
 }
 
+const SAMPLES_WRITTEN: &[u8] = b"x-prometheus-remote-write-samples-written";
+const HISTOGRAMS_WRITTEN: &[u8] = b"x-prometheus-remote-write-histograms-written";
+const EXEMPLARS_WRITTEN: &[u8] = b"x-prometheus-remote-write-exemplars-written";
+
 /// Returns whether a response has the `X-Prometheus-Remote-Write-*-Written` headers, which every
 /// receiver of remote write 2.0 sends.
 pub fn has_written_counts(head: &[u8]) -> bool {
-    const COUNTS: [&[u8]; 3] = [
-        b"x-prometheus-remote-write-samples-written",
-        b"x-prometheus-remote-write-histograms-written",
-        b"x-prometheus-remote-write-exemplars-written",
-    ];
-    COUNTS.iter().any(|name| header_values(head, name).next().is_some())
+    let mut counts = [SAMPLES_WRITTEN, HISTOGRAMS_WRITTEN, EXEMPLARS_WRITTEN].into_iter();
+    counts.any(|name| header_values(head, name).next().is_some())
+}
+
+/// Returns how many samples and histograms a response calls written, if it has a count of samples.
+pub fn written_samples(head: &[u8]) -> Option<u64> {
+    let count = |name| str::from_utf8(header_values(head, name).next()?).ok()?.parse::<u64>().ok();
+    Some(count(SAMPLES_WRITTEN)?.saturating_add(count(HISTOGRAMS_WRITTEN).unwrap_or_default()))
 }
 
 /// Returns the values of the headers with this name in a parsed head.

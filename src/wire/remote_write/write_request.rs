@@ -13,6 +13,8 @@ use super::converted::{ConvertedHistograms, TenantHistograms};
 use super::encoding::{self, Decoder, Encoding};
 use super::error::BodyError;
 use super::labels::each_series;
+use super::points::Counts;
+use super::protobuf::Fields;
 use super::protocol::Protocol;
 use super::replica_labels::ReplicaLabels;
 use super::snappy;
@@ -230,6 +232,21 @@ impl WriteRequest {
         let block = snappy::encode(&message.in_version_1(histograms)?)?;
         let head = head_for_block(&head_for_version_1(self.head()), Some(block.len()));
         Ok(WriteRequest { protocol: Protocol::V1, ..self.with_head_and_block(head, &block) })
+    }
+
+    /// Copies the series that have only exemplars, in remote write 1.0 and snappy.
+    pub fn lone_exemplars(&self, decoded_bytes_max: usize) -> Result<WriteRequest, BodyError> {
+        let mut histograms = ConvertedHistograms::default();
+        let whole = self.in_version_1(decoded_bytes_max, histograms.of_tenant(0))?;
+        let (message, mut lone) = (encoding::decode(whole.body(), decoded_bytes_max)?, Vec::new());
+        let mut fields = Fields::of(&message);
+        while let Some((_, field)) = fields.next_whole().transpose()? {
+            let counts = Counts::of(Protocol::V1, field)?;
+            if counts.dated() == 0 && counts.exemplars > 0 {
+                lone.extend_from_slice(field);
+            }
+        }
+        whole.with_message(&lone)
     }
 
     /// Copies the request without its series.

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use highlander::wire::remote_write::points::Counts;
+use highlander::wire::remote_write::protobuf::{put_bytes, put_int64};
 use highlander::wire::remote_write::protocol::Protocol;
 use highlander::wire::remote_write::snappy;
 
+use crate::proxy::evidence::losses;
 use crate::proxy::fan::before_all;
 use crate::proxy::handover::{await_hand_overs, now_ms, quick, write};
 use crate::proxy::refused::unread;
@@ -151,6 +154,44 @@ fn a_first_request_whose_exemplars_are_refused_converts_no_other() {
     let versions = versions_after(&storage, &mut rig.proxy.connect(), &[true, false]);
     assert_eq!(versions, [true, false, true]);
     rig.stop();
+}
+
+/// A request in 2.0 with a sample of the series `work`, and an exemplar in an entry of its own.
+fn with_lone_exemplar() -> Vec<u8> {
+    let mut message = Vec::new();
+    ["", "__name__", "work"].iter().for_each(|it| put_bytes(&mut message, 4, it.as_bytes()));
+    for (point_field, time_field) in [(2, 2), (4, 3)] {
+        let (mut series, mut point) = (Vec::new(), Vec::new());
+        put_int64(&mut point, time_field, now_ms());
+        put_bytes(&mut series, 1, &[1, 2]);
+        put_bytes(&mut series, point_field, &point);
+        put_bytes(&mut message, 5, &series);
+    }
+    let body = snappy::encode(&message).expect("it is small");
+    remote_write("a", 1, "io.prometheus.write.v2.Request", &body)
+}
+
+#[test]
+fn a_400_whose_counts_have_all_samples_is_no_loss_and_its_exemplars_follow_in_version_1() {
+    let words = "TimeSeries must contain at least one sample or histogram for series {}";
+    for written in [1, 0] {
+        let counts = format!("X-Prometheus-Remote-Write-Samples-Written: {written}\r\n");
+        let storage = Storage::start(move |got| match is_version_2(got) {
+            true => Verdict::refuse_with(400, &counts, words),
+            false => Verdict::take(),
+        });
+        let rig = Rig::start(&storage, Way::Direct);
+        let status = rig.proxy.connect().ask(&with_lone_exemplar()).status;
+        let in_version_1 = Vec::from_iter(storage.endpoint.got().iter().skip(1).map(|it| {
+            let counts = Counts::of_block(Protocol::V1, &it.body, 1000, &mut Default::default());
+            counts.map(|it| (it.samples, it.exemplars)).expect("it is remote write")
+        }));
+        match written {
+            1 => assert_eq!((status, in_version_1, losses(&rig)), (204, vec![(0, 1)], vec![])),
+            _ => assert_eq!((status, in_version_1), (400, vec![])),
+        }
+        rig.stop();
+    }
 }
 
 #[test]
