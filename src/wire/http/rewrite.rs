@@ -16,6 +16,7 @@ use crate::wire::http::head::{
     ZSTD_EXPECTATION, header_room, is_own_parameter, target_path,
 };
 use crate::wire::http::tenant::is_known_header;
+use crate::wire::remote_write::announcement::{BodyKind, Intent};
 
 /// Changes to the head of every request to one endpoint. Made once per configuration.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -124,6 +125,8 @@ impl Route {
             4 => is("host"),
             6 => is("expect"),
             13 => is("authorization") && (self.authorization.is_some() || head.has_own_login),
+            // We read the answer to a write ourselves, and a compressed one would hide its meaning.
+            15 => is("accept-encoding") && Intent::of(head, BodyKind::of(head)) == Intent::Metrics,
             17 if is(RELAY_TOKEN_HEADER) => true,
             21 => is("x-highlander-instance"),
             _ => false,

@@ -12,7 +12,6 @@
 //! `/api/prom/push`.
 
 use super::protocol::Protocol;
-use super::write_request::VICTORIA_METRICS_VERSION_HEADER;
 use crate::wire::http::head::{Framing, Head, has_own_parameter, header_room, target_path};
 use crate::wire::http::storage_path::{INFLUX_WRITE, Purpose};
 
@@ -47,6 +46,8 @@ const MESSAGE_V2: &[u8] = b"io.prometheus.write.v2.Request";
 const ENCODINGS: [&[u8]; 2] = [b"snappy", b"zstd"];
 
 const WRITE_VERSION_HEADER: &[u8] = b"X-Prometheus-Remote-Write-Version";
+/// Header of requests in zstd, in place of `X-Prometheus-Remote-Write-Version`.
+pub(super) const VICTORIA_METRICS_VERSION_HEADER: &[u8] = b"x-victoriametrics-remote-write-version";
 const READ_VERSION_HEADER: &[u8] = b"x-prometheus-remote-read-version";
 
 /// Parts of the `User-Agent` of health checks, in lower case: Kubernetes', Envoy's and Google's.

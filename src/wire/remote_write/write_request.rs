@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use twox_hash::XxHash3_128;
 
+use super::announcement::VICTORIA_METRICS_VERSION_HEADER;
 use super::converted::{ConvertedHistograms, TenantHistograms};
 use super::encoding::{self, Decoder, Encoding};
 use super::error::BodyError;
@@ -327,9 +328,6 @@ pub fn allocator_bytes(bytes: usize) -> usize {
         _ => block,
     }
 }
-
-/// Header of requests in zstd, in place of `X-Prometheus-Remote-Write-Version`.
-pub(super) const VICTORIA_METRICS_VERSION_HEADER: &[u8] = b"x-victoriametrics-remote-write-version";
 
 #[cfg(test)]
 mod tests {

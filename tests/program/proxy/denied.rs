@@ -93,6 +93,20 @@ fn acknowledged_requests_outlast_a_web_page_and_a_limit_of_series_that_keeps_not
 }
 
 #[test]
+fn a_storage_is_not_asked_to_compress_its_answer_to_a_write_but_to_a_query() {
+    let endpoint = Endpoint::storage();
+    let proxy = Proxy::start("epoll", endpoint.address);
+    let gzip = "Accept-Encoding: gzip\r\n";
+    proxy.connect().ask(&request("a", 1, gzip, &scrape(&["s0"], now_ms())));
+    proxy.connect().ask(format!("GET /api/v1/query HTTP/1.1\r\nHost: h\r\n{gzip}\r\n").as_bytes());
+    assert_eq!(
+        Vec::from_iter(endpoint.got().iter().map(|it| it.head.contains(gzip))),
+        [false, true]
+    );
+    proxy.running.stop();
+}
+
+#[test]
 fn a_token_that_expires_in_the_queue_is_replaced_by_the_newest_of_its_source_after_a_restart_too() {
     for restarts in [false, true] {
         let tokens = Tokens::default();
