@@ -59,6 +59,18 @@ impl EndpointSetting {
         self.authorization.is_some() || self.headers.iter().any(|it| is_credential(&it.0))
     }
 
+    /// Returns whether Highlander logs in to the storage in any way.
+    pub fn has_login(&self) -> bool {
+        self.has_password()
+            || self.issuer.is_some()
+            || self.has_client_certificate()
+            || self.mount.query.split(|it| *it == b'&').any(is_secret_parameter)
+    }
+
+    fn has_client_certificate(&self) -> bool {
+        self.tls.as_ref().is_some_and(|it| it.pems()[1].is_some())
+    }
+
     /// Makes an endpoint with default settings.
     pub fn at(text: &str, url: Url, place: EndpointPath) -> EndpointSetting {
         EndpointSetting {
@@ -116,16 +128,11 @@ impl EndpointSetting {
     /// Returns `None` if there is nothing to lend, or senders can't choose the path.
     pub fn loan_rules(&self) -> Option<LoanRules> {
         let EndpointPath::Prefix(prefix) = &self.mount.path else { return None };
-        let has_client_certificate = self.tls.as_ref().is_some_and(|it| it.pems()[1].is_some());
-        let has_credentials = has_client_certificate
-            || self.authorization.is_some()
-            || self.issuer.is_some()
-            || !self.headers.is_empty()
-            || self.mount.query.split(|it| *it == b'&').any(is_secret_parameter);
+        let has_credentials = self.has_login() || !self.headers.is_empty();
         has_credentials.then(|| LoanRules {
             prefix: prefix.clone(),
             further_paths: self.lent_paths.clone(),
-            has_client_certificate,
+            has_client_certificate: self.has_client_certificate(),
         })
     }
 

@@ -166,6 +166,7 @@ fn remedy(refusal: Refusal, health: Option<EndpointHealth>) -> Option<&'static s
         | Refusal::EndpointTimedOut
         | Refusal::EndpointRedirects
         | Refusal::EndpointLacksCredentials
+        | Refusal::EndpointDenies
         | Refusal::BodyMalformed
         | Refusal::NotLent
         | Refusal::NotRelabelled

@@ -241,7 +241,7 @@ where
     FanOutResult { answer, attempt }
 }
 
-/// Decides whether a rate limit reaches the source as a 503, and records for the status whether the
+/// Decides whether a denial or a rate limit reaches the source as a 503, and records for the status whether the
 /// request is lost or awaits the source's retry.
 pub fn settle(
     delivery: Delivery,
@@ -254,6 +254,9 @@ pub fn settle(
     if delivery.outcome.is_acknowledged() {
         to.on_ended(request, ending);
         return delivery;
+    }
+    if delivery.code().is_some_and(|it| to.denies_own_login(request, it)) {
+        delivery.outcome = Outcome::Refused(Refusal::EndpointDenies);
     }
     if let RetryOwner::Ledger(Some(scraped_at)) = retry_owner
         && to.endpoint().retries_rate_limits

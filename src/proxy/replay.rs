@@ -263,7 +263,8 @@ async fn send_to_one(
     let unfinished = core.failed_replays.change(group, core.now(), |it| it.unfinished.remove(&key));
     let mut redelivery = unfinished.map_or_else(|| Redelivery::of(request.clone()), |it| it.1);
     let (tried, now) = (redelivery.try_once(to).await, core.now());
-    let is_outage = |code| is_denial_an_outage(core, seat, request, code);
+    let is_outage =
+        |code| to.denies_own_login(request, code) || is_denial_an_outage(core, seat, request, code);
     let is_denied =
         tried.as_ref().is_err_and(|it| it.is_denied() && !it.code.is_some_and(is_outage));
     let denied_for =

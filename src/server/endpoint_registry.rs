@@ -162,6 +162,7 @@ impl EndpointRegistry {
             is_trial: setting.is_trial,
             retries_rate_limits: setting.retries_rate_limits,
             route: Arc::new(setting.route(&config.instance_id)),
+            has_login: setting.has_login(),
             credentials,
             loan_rules: setting.loan_rules(),
             lent_paths: setting.lent_paths.clone(),

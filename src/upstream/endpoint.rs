@@ -31,6 +31,8 @@ use crate::upstream::redirect_servers::Redirects;
 use crate::upstream::relabelling::Relabelling;
 use crate::upstream::version_support::VersionSupport;
 pub use crate::upstream::waiting::{Waiting, WaitingPlace, waiting_by_source};
+use crate::wire::http::answer::has_header;
+use crate::wire::http::credentials::CREDENTIAL_HEADERS;
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::head::Head;
 use crate::wire::http::loan::{Loan, LoanRules};
@@ -52,6 +54,8 @@ pub struct Endpoint {
     pub retries_rate_limits: bool,
     /// Rewrites the heads of requests for this endpoint.
     pub route: Arc<Route>,
+    /// The entry has credentials of any kind.
+    pub has_login: bool,
     /// Supplies credentials that an issuer renews, such as OAuth tokens, if any are configured.
     pub credentials: Option<CredentialRenewer>,
     /// `None` if the endpoint has no credentials, or its URL sets the whole path.
@@ -80,6 +84,13 @@ impl Endpoint {
     pub fn replaces(&self, name: &str) -> bool {
         self.route.replaces(name)
             || self.credentials.is_some() && name.eq_ignore_ascii_case("authorization")
+    }
+
+    /// Returns whether the status denies the entry's credentials, in a request that has got them. If the
+    /// sender's own go along, it may be about those.
+    pub fn denies_own_login(&self, head: &[u8], status: u16) -> bool {
+        let is_senders = |name: &&str| !self.replaces(name) && has_header(head, name);
+        matches!(status, 401 | 403) && self.has_login && !CREDENTIAL_HEADERS.iter().any(is_senders)
     }
 
     /// Returns whether a request with this head gets the endpoint's own credentials.
@@ -524,6 +535,7 @@ mod tests {
                 route: Arc::default(),
                 addresses: ResolvedAddresses::start("endpoint", "127.0.0.1", 1, &log)
                     .expect("an address"),
+                has_login: false,
                 credentials: None,
                 loan_rules: None,
                 lent_paths: Vec::new(),

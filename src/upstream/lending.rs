@@ -10,11 +10,24 @@ use crate::upstream::exchange::SendError;
 use crate::wire::http::head::{Head, header_room, target_path};
 use crate::wire::http::loan::{Loan, head_without_credentials};
 use crate::wire::http::redirect::CredentialPolicy;
+use crate::wire::http::rewrite::HeadForm;
+use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Enough of a path to recognise it.
 const QUOTED_BYTES_MAX: usize = 100;
 
 impl Recipient<'_> {
+    /// Returns whether the status denies the endpoint's own credentials. The sender has done nothing
+    /// wrong then, and the request is kept as in an outage.
+    pub fn denies_own_login(self, request: &WriteRequest, status: u16) -> bool {
+        let is_lent = || {
+            let is_well_formed = || request.is_well_formed(self.context.decoded_bytes_max);
+            matches!(self.head_for(request.head(), is_well_formed), Ok((_, CredentialPolicy::Kept)))
+        };
+        self.endpoint().denies_own_login(request.head(), status)
+            && (request.form() != HeadForm::Common || is_lent())
+    }
+
     /// Makes this endpoint's head from a common one, with or without the endpoint's credentials.
     pub fn head_for(
         self,

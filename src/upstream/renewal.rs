@@ -12,10 +12,8 @@ use crate::upstream::exchange::{self, OutgoingRequest, SendError, SendResult};
 use crate::upstream::hop::Hop;
 use crate::wire::http::redirect::CredentialPolicy;
 
-/// The longest wait for the files. After it, the source is told to retry.
+/// The longest wait for the files.
 const LOOK_TIMEOUT: Millis = Millis(2_000);
-/// A storage may need this long to learn of a new secret. Until then its denial is a 503.
-const NEW_SECRET_GRACE: Millis = Millis(60_000);
 
 pub(super) async fn send(
     to: Recipient<'_>,
@@ -44,7 +42,6 @@ pub(super) async fn send(
         sent = attempt(to, hop, outgoing, current.as_ref().map(|it| &it.value)).await;
         current.as_ref().filter(|_| is_accepted(&sent)).inspect(|it| it.on_accepted());
     }
-    let mut is_changing = !has_looked() || files.fault().is_some();
     if let Some(current) = current.filter(|_| is_denied(&sent))
         && let Some(fallback) = current.fallback()
     {
@@ -55,18 +52,8 @@ pub(super) async fn send(
                 "denies the new credentials from its secret files, so the old ones are still sent".into()
             });
         }
-        is_changing |= to.context.now().since(current.since) < NEW_SECRET_GRACE;
     }
-    match sent {
-        Ok((conn, answer)) if is_changing && is_denial(answer.status) => {
-            to.endpoint()
-                .last_error
-                .note(to.context.now(), || exchange::error_message(&conn, &answer));
-            exchange::discard(to.context, conn, &answer);
-            Err(SendError::NoCredentials)
-        }
-        sent => sent,
-    }
+    sent
 }
 
 async fn attempt(

@@ -291,7 +291,7 @@ fn a_proxy_that_refuses_costs_no_data_and_is_named() {
 }
 
 #[test]
-fn a_denial_reaches_the_source_only_when_a_new_token_is_denied_too() {
+fn a_new_token_that_is_denied_too_ends_a_read_and_costs_a_sender_nothing() {
     let cloud = Cloud::start(&fresh_dir("managed-denied"), 0);
     // The issuer redirects, as one behind an ingress does.
     let stanza = format!(
@@ -299,7 +299,6 @@ fn a_denial_reaches_the_source_only_when_a_new_token_is_denied_too() {
         OAUTH2.replace("/token", "/moved-token")
     );
     let (proxy, node) = cloud.proxy("proxy", &stanza, &[]);
-    let signals = Signals::watch(&cloud.dir, [&proxy]);
     let ask = || http::status(proxy.address(), "/?highlander_source=a").expect("an answer");
     assert_eq!(ask(), 503);
     await_that("the new token is denied too", || ask() != 503);
@@ -310,9 +309,9 @@ fn a_denial_reaches_the_source_only_when_a_new_token_is_denied_too() {
     assert!(cloud.requests().iter().filter(|it| it["issued"][0].is_string()).count() > 1);
     let target = Target::start(10);
     let sender = replica(&cloud, HEAVY, "highlander_source=a", &target, &proxy);
-    let failed = "prometheus_remote_storage_samples_failed_total";
-    await_that("the sender drops a request", || sender.metric(failed) > 0.0);
-    signals.assert_loss_said(&proxy, "denied", "403");
+    let count = |what| sender.metric(&format!("prometheus_remote_storage_samples_{what}_total"));
+    await_that("the sender retries a request", || count("retried") > 0.0);
+    assert_eq!(count("failed"), 0.0);
     cloud.assert_no_secret_in(&proxy, &node, &words);
 }
 

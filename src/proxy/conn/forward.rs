@@ -77,14 +77,25 @@ impl SourceConn {
             HeadForm::Common => self.write_own_head(request, body_bytes, first)?,
         };
         let (sent, lent) = self.send(request, head, body, first).await;
+        let endpoint = request.config.endpoints.of(first);
+        let is_own_denial = request.intent == Intent::Metrics
+            && head.1 == CredentialPolicy::Kept
+            && sent
+                .as_ref()
+                .is_ok_and(|it| endpoint.denies_own_login(lent.outgoing.head(), it.1.status));
         self.take_back(lent);
         let (upstream, answer) = sent.map_err(SendError::refusal)?;
+        if is_own_denial {
+            // The text may quote our secret.
+            endpoint.last_error.note(self.core.now(), || format!("answers {}", answer.status));
+            return Err(Refusal::EndpointDenies.into());
+        }
         if request.intent == Intent::Metrics
             && let Some(cause) = LossCause::of(write_answer(&upstream, &answer).status)
         {
             let loss =
                 Loss::new(cause, error_message(&upstream, &answer), self.core.clock.unix_now());
-            let endpoint = Some(request.config.endpoints.of(first).name.clone());
+            let endpoint = Some(endpoint.name.clone());
             let group = self.resolver.group_labels();
             self.core.ledgers.context.losses.add(Loss { group, endpoint, requests: 1, ..loss });
         }

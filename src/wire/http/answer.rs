@@ -251,6 +251,10 @@ pub fn written_samples(head: &[u8]) -> Option<u64> {
     Some(count(SAMPLES_WRITTEN)?.saturating_add(count(HISTOGRAMS_WRITTEN).unwrap_or_default()))
 }
 
+pub fn has_header(head: &[u8], name: &str) -> bool {
+    header_values(head, name.as_bytes()).next().is_some()
+}
+
 /// Returns the values of the headers with this name in a parsed head.
 pub(super) fn header_values<'h>(head: &'h [u8], name: &[u8]) -> impl Iterator<Item = &'h [u8]> {
     head.split(|byte| *byte == b'\n').filter_map(|line| {

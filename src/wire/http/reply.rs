@@ -66,6 +66,8 @@ pub enum Refusal {
     EndpointRedirects,
     /// The endpoint needs a token or keys, and their issuer has given none.
     EndpointLacksCredentials,
+    /// The endpoint has answered 401 or 403 to the credentials of its entry.
+    EndpointDenies,
     /// One endpoint has failed, and another asks for a pause of so many seconds.
     EndpointPauses(u32),
     /// An endpoint has answered 429, and the source is to retry after so many seconds.
@@ -179,6 +181,7 @@ impl Refusal {
                 (502, "the storage redirects: configure the URL that it redirects to")
             }
             Refusal::EndpointLacksCredentials => (503, "there are no credentials for the endpoint"),
+            Refusal::EndpointDenies => (503, "the storage denies Highlander's credentials"),
             Refusal::RateLimited(_) => (503, "the storage is at its rate limit, and answers 429"),
             Refusal::EndpointPauses(_) => {
                 (503, "one storage is failing, and another has sent Retry-After")
@@ -264,6 +267,7 @@ impl Refusal {
             | Refusal::EndpointTimedOut
             | Refusal::EndpointRedirects
             | Refusal::EndpointLacksCredentials
+            | Refusal::EndpointDenies
             | Refusal::EndpointPauses(_)
             | Refusal::RateLimited(_)
             | Refusal::EndpointTakesVersion1

@@ -238,6 +238,7 @@ fn planned(dir: &Path, plan: &Plan) -> config::endpoint::EndpointSetting {
 fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
     Endpoint {
         is_trial: false,
+        has_login: false,
         retries_rate_limits: true,
         id: EndpointId(0),
         config_version: ConfigVersion::default(),

@@ -162,7 +162,7 @@ fn an_empty_or_half_written_file_keeps_the_old_token_and_a_denial_shows_none() {
         ("second-", "first-token", 204),
         ("second-", "second-token", 503),
         ("second-token", "second-token", 204),
-        ("second-token", "third-token", 401),
+        ("second-token", "third-token", 503),
     ] {
         fs::write(&file, content).expect("the file is ours");
         *valid.lock().expect("no panic") = accepted;
@@ -175,6 +175,24 @@ fn an_empty_or_half_written_file_keeps_the_old_token_and_a_denial_shows_none() {
         assert!(
             !(rig.status().to_string() + &String::from_utf8_lossy(&answer.body)).contains("-token")
         );
+    }
+}
+
+#[test]
+fn a_sender_keeps_what_is_denied_for_our_credentials_but_not_for_its_own() {
+    for (key, lines, status) in [
+        ("bearer_token: ours", "", 503),
+        ("bearer_token: ours", "Authorization: Bearer replaced\r\n", 503),
+        ("headers: {Api-Key: ours}", "Authorization: Bearer its-own\r\n", 401),
+        ("headers: {X-Scope-OrgID: t}", "", 401),
+    ] {
+        let (endpoint, _) = guarded("no request has this");
+        let rig = rig_of(&[stanza(&endpoint, "", &[key])]);
+        let write = request("a", 1, lines, &scrape(&["s0"], now_ms()));
+        assert_eq!(rig.proxy.connect().ask(&write).status, status, "{key}");
+        assert_eq!(ask(&rig.proxy, "POST /v1/metrics", lines, b"otlp").status, status, "{key}");
+        rig.await_wrong(&["answers 401"]);
+        assert_eq!(losses(&rig).is_empty(), status == 503, "{key}");
     }
 }
 
