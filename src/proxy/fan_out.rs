@@ -47,11 +47,13 @@ pub struct FanOutResult {
 /// request was accepted and we write the 2xx ourselves.
 pub type SourceAnswer = Result<Option<(UpstreamConn, AnswerHead)>, Refusal>;
 
-/// The party that retries a request after a 429. By default Prometheus does not, and drops it.
+/// The party that retries a request after a 429. By default Prometheus does not, and drops it. So while its
+/// samples are fresh, it gets a 503 for a rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryOwner {
+    /// No ledger has read the request.
     Source,
-    /// While samples from this time are fresh, the source gets a 503, and so retries a rate limit itself.
+    /// The samples are from this time.
     Ledger(Option<UnixMillis>),
 }
 
@@ -258,8 +260,12 @@ pub fn settle(
     if delivery.code().is_some_and(|it| to.denies_own_login(request, it)) {
         delivery.outcome = Outcome::Refused(Refusal::EndpointDenies);
     }
-    if let RetryOwner::Ledger(Some(scraped_at)) = retry_owner
+    if let Outcome::Throttled { .. } = delivery.outcome
         && to.endpoint().retries_rate_limits
+        && let Some(scraped_at) = match retry_owner {
+            RetryOwner::Ledger(scraped_at) => scraped_at,
+            RetryOwner::Source => to.scraped_at(request),
+        }
     {
         let age = to.context.clock.unix_now().0.saturating_sub(scraped_at.0);
         let age = Millis(age.try_into().unwrap_or_default());

@@ -30,7 +30,7 @@ use crate::upstream::exchange::{
     write_answer,
 };
 use crate::upstream::hop::Hop;
-use crate::upstream::outcome::Outcome;
+use crate::upstream::outcome::{Outcome, RETRIED_AGE_MAX};
 use crate::upstream::relabelling::RelabelError;
 use crate::upstream::{redirect, renewal};
 use crate::wire::http::answer::{
@@ -476,6 +476,13 @@ impl Recipient<'_> {
             let now = self.context.clock.unix_now();
             self.endpoint().history.conflicts.history().on_kept(span, kept, now);
         }
+    }
+
+    /// Reads the time from which a request's age counts. Samples from the future have none, since they
+    /// would not age.
+    pub fn scraped_at(self, request: &WriteRequest) -> Option<UnixMillis> {
+        let now = self.context.clock.unix_now();
+        self.span_of(request).map(|it| it.newest).filter(|it| *it < now.after(RETRIED_AGE_MAX))
     }
 
     /// Returns `None` for a request without samples, or of a source that is not known.

@@ -277,6 +277,18 @@ fn a_replay_keeps_the_pause_that_a_429_asks_for() {
 }
 
 #[test]
+fn a_source_that_is_forwarded_unread_keeps_fresh_samples_through_a_rate_limit() {
+    let storage = Storage::start(|got| match got.has("s0") {
+        true => Verdict::refuse(429, "ingestion rate limit (10) exceeded"),
+        false => Verdict::take(),
+    });
+    let (rig, mut source) = unread(&storage);
+    let mut push = |at| source.ask(&request("old", 1, "", &scrape(&["s0"], at))).status;
+    assert_eq!([0, -70_000, 600_000].map(|it| push(now_ms() + it)), [503, 429, 429]);
+    rig.stop();
+}
+
+#[test]
 fn a_source_hears_of_one_endpoints_pause_though_another_has_failed_worse() {
     let busy = Storage::start(|_| Verdict::refuse_with(429, "Retry-After: 17\r\n", "slow down"));
     let down = Storage::start(|_| Verdict::refuse(500, "down"));
