@@ -56,7 +56,7 @@ impl LedgerDriver {
             self.follow_lead(at);
         } else if matches!(inherited.1, RecordOrigin::OtherNode) {
             // The last tick of an idle ledger is seconds ago, and these samples would seem to be ahead.
-            self.ledger.set_present(at.unix_now);
+            self.ledger.set_present(self.clocks.present(at.now, at.unix_now));
         }
         let leads = self.ledger.role() != LedgerRole::Follows;
         if leads

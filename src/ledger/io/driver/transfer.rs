@@ -403,7 +403,7 @@ impl LedgerDriver {
             return Err(TransferInProgress);
         }
         self.follow_election(None, at);
-        self.ledger.set_present(at.unix_now);
+        self.ledger.set_present(self.clocks.present(at.now, at.unix_now));
         let tracked_since = self.ledger.import(chunk, sources, self.hash_probe(), at.now);
         self.transfers.tracked_since = tracked_since.map(|tracked_since| (tracked_since, at.now));
         self.transfers.last_table_chunk_at = Some(at.now);

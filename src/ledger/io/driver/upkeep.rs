@@ -148,7 +148,7 @@ impl LedgerDriver {
             coverage_min: settings.coverage_min,
             uses_fast_path: true,
         };
-        self.ledger.set_present(at.unix_now);
+        self.ledger.set_present(self.clocks.present(at.now, at.unix_now));
         self.ledger.set_room(self.room());
         let memory = &self.context.memory;
         self.ledger.set_keeps_ended(
@@ -223,6 +223,8 @@ impl LedgerDriver {
             at.now,
         );
         self.clocks.retain(|source| self.ranking.find(source).is_some());
+        let offsets_ms = self.ranking.sources.iter().filter_map(|(_, it)| it.clock_offset_ms());
+        self.clocks.review_lead(offsets_ms, at.now);
         self.labels.retain(|source| self.ranking.find(source).is_some());
         for (_, source) in self.ranking.sources.iter().filter(|(_, it)| it.interval().is_none()) {
             self.ledger
