@@ -337,7 +337,7 @@ impl Config {
                 relabel::check_replica_labels(rules, &cli.replica_labels, (occasion, &mut faults));
             config.odd_settings.extend(warnings);
         }
-        warn_of_direct_endpoints(&config.endpoints, &mut faults);
+        warn_of_direct_endpoints(&config, &mut faults);
         config.warnings = [faults.warnings(), config.odd_settings.clone()].concat();
         if faults.are_none() { Ok(config) } else { Err(faults.into_all()) }
     }
@@ -374,8 +374,12 @@ impl Config {
     }
 }
 
-fn warn_of_direct_endpoints(endpoints: &[EndpointSetting], faults: &mut Faults) {
-    let direct = endpoints.iter().filter(|it| it.delivery == Delivery::Direct);
+fn warn_of_direct_endpoints(config: &Config, faults: &mut Faults) {
+    let has_disk = config.hold_dir != HoldDirSetting::None;
+    let has_no_queue = |it: &&EndpointSetting| {
+        it.delivery == Delivery::Direct && !(it.queues_in_outage && has_disk)
+    };
+    let direct = config.endpoints.iter().filter(has_no_queue);
     if let names @ [_, _, ..] = &Vec::from_iter(direct.map(|it| format!("'{}'", it.name)))[..] {
         faults.warn(format!(
             "the endpoints {} have no queue, so one that is slow, down or rate-limited delays the \

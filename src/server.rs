@@ -7,6 +7,7 @@ mod failed_starts;
 mod hold_keeper;
 mod hold_setup;
 mod listener_access;
+mod outage_queues;
 mod own_hold_dir;
 mod queues;
 mod reload;
@@ -63,6 +64,7 @@ pub use failed_starts::StartWatch;
 use hold_keeper::KeeperHandle;
 use hold_setup::{HoldSetup, Start};
 use listener_access::SourceAccess;
+use outage_queues::OutageQueues;
 pub use own_hold_dir::StateHome;
 pub use reload::ReadConfig;
 use reload::{ReloadState, Reloader};
@@ -139,6 +141,7 @@ pub fn start_with(
     let groups = groups.with_progress(progress_before(&state, config.health_tick));
     let groups = Arc::new(if cluster.is_some() { groups.without_leader() } else { groups });
     let start = Start { config: &config, watch, clock, log: &log };
+    let outage_queues = OutageQueues::of(&config, home.as_ref());
     let hold_setup = HoldSetup::open(start, home, &groups)?;
     let ledgers = Arc::new(LedgerRegistry::new(LedgerContext {
         groups: groups.clone(),
@@ -157,7 +160,8 @@ pub fn start_with(
     let relaying = cluster.as_ref().map(|cluster| Arc::new(cluster.relaying(nodes_tls)));
     let shared = SharedCoreSettings { budget: Default::default(), relaying };
     let registry = EndpointRegistry::default().updated(&config, clock, &log)?;
-    let opened = queues::open(registry.with_settings())?;
+    queues::await_outage_queues(&outage_queues, &config, clock, &log);
+    let opened = queues::open(registry.with_settings(), &outage_queues, &config, &log)?;
     let handles = opened.iter().map(queues::OpenedQueue::handle).collect();
     let settings = Arc::new(registry.core_settings(&config, &shared, handles));
     let known_sources = Arc::new(KnownSources::default());
@@ -261,7 +265,8 @@ pub fn start_with(
     let reporter = cluster_handle.map(|it| reporter::start(admin_state.clone(), it, configured));
     let reporter = reporter.transpose().map_err(StartError::Thread)?;
     let queues = queues::start_senders(opened, &admin_state, &config)?;
-    let state = ReloadState::new(config, registry, settings, queues, hold_keeper.clone());
+    let state =
+        ReloadState::new(config, registry, settings, queues, outage_queues, hold_keeper.clone());
     let reloader = Reloader::new(read, admin_state.clone(), thread_settings, shared, state);
     let incidents = IncidentThread::start(admin_state.clone()).map_err(StartError::Thread)?;
     let reload = reloader.clone();

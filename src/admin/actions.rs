@@ -529,7 +529,7 @@ fn skip(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Actio
             "--endpoint, --source and --all apply only to a queue. With --group, all of that group's refused samples are dropped",
         ),
         (true, false) => skip_held(arguments, state, who),
-        (false, false) if state.upstreams.load().queues.is_empty() => {
+        (false, false) if !state.upstreams.load().queues.iter().any(EndpointQueue::is_in_use) => {
             skip_held(arguments, state, who)
         }
         (false, _) => skip_queued(arguments, state, who),
@@ -591,8 +591,9 @@ fn skip_queued(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -
         Some(_) => return refuse(PageStatus::BadRequest, "all can only be true"),
     };
     let upstreams = state.upstreams.load_full();
-    let names: Vec<&str> = upstreams.queues.iter().map(|it| it.endpoint.as_str()).collect();
-    let queue = match (&arguments.endpoint, &upstreams.queues[..]) {
+    let queues = Vec::from_iter(upstreams.queues.iter().filter(|it| it.is_in_use()));
+    let names: Vec<&str> = queues.iter().map(|it| it.endpoint.as_str()).collect();
+    let queue = match (&arguments.endpoint, &queues[..]) {
         (_, []) => return refuse(PageStatus::NotFound, "no endpoint has a queue"),
         (None, [only]) => Some(only),
         (None, _) => None,

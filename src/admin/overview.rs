@@ -75,7 +75,7 @@ impl Overview {
                 .any(|it| !waiting::waiting_for_endpoint(state, it).is_empty()),
             silent: of_kind(Kind::NothingPromoted).any(|it| it.is_fault()),
             trial: upstreams.endpoints.iter().any(|it| it.is_trial),
-            queues: !upstreams.queues.is_empty(),
+            queues: upstreams.queues.iter().any(|it| it.is_in_use()),
             drops: upstreams.endpoints.iter().any(|it| it.relabelling.dropped_samples() > 0),
             ending: state.is_ending(),
             replicas,

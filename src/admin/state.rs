@@ -104,6 +104,15 @@ pub struct EndpointQueue {
     pub queue: QueueHandle,
     /// The endpoint has been removed from the configuration.
     pub is_removed: bool,
+    /// The queue takes requests only while its endpoint is down.
+    pub is_for_outages: bool,
+}
+
+impl EndpointQueue {
+    /// Returns whether the endpoint's requests pass through the queue now.
+    pub fn is_in_use(&self) -> bool {
+        !self.is_for_outages || !self.queue.depth().is_empty()
+    }
 }
 
 impl AdminState {

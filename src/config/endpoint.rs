@@ -49,6 +49,8 @@ pub struct EndpointSetting {
     pub remote_timeout: Millis,
     /// Whether requests are sent directly or through a queue on disk.
     pub delivery: Delivery,
+    /// The entry has no `delivery` key, so a queue takes its requests while it alone is down.
+    pub queues_in_outage: bool,
     /// Whether the storage accepts samples that are older than a series' newest.
     pub out_of_order: OutOfOrder,
 }
@@ -121,6 +123,7 @@ impl EndpointSetting {
             retries_rate_limits: true,
             remote_timeout: TIMEOUT,
             delivery: Delivery::Direct,
+            queues_in_outage: true,
             out_of_order: OutOfOrder::Refused,
         }
     }

@@ -53,6 +53,21 @@ pub enum OnRemoved {
 }
 
 impl QueueSetting {
+    /// Returns the settings of a queue that takes a direct endpoint's requests while that is down.
+    pub fn for_outages(dir: PathBuf, bytes_max: u64) -> QueueSetting {
+        QueueSetting {
+            dir,
+            bytes_max,
+            sync: Sync::Every(QUEUE_SYNC_EVERY),
+            // It must catch up with senders that have as many shards.
+            in_flight_max: QUEUE_SENDS_MAX,
+            backoff_min: QUEUE_BACKOFF.0,
+            backoff_max: QUEUE_BACKOFF.1,
+            on_full: OnFull::Refuse,
+            on_removed: OnRemoved::Keep,
+        }
+    }
+
     /// Returns the settings for the queue on disk.
     pub fn store_settings(&self, out_of_order: OutOfOrder) -> StoreSettings {
         let in_flight_max = match self.in_flight_max {

@@ -185,6 +185,7 @@ fn endpoint(
         headers,
         remote_timeout,
         delivery,
+        queues_in_outage: !section.has("delivery"),
         out_of_order,
         ..at
     }

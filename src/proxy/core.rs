@@ -493,6 +493,8 @@ pub struct CoreSettings {
     pub direct: Vec<EndpointId>,
     /// Endpoints whose requests pass through a queue on disk.
     pub queued: Vec<(EndpointId, QueueHandle)>,
+    /// The queues that take the requests of direct endpoints while those are down.
+    pub outage_queues: Vec<(EndpointId, QueueHandle)>,
     /// The first direct endpoint, and its route. Requests other than remote write go there.
     pub first: Option<(EndpointId, RouteId)>,
     pub routes: RouteTable,
@@ -558,9 +560,13 @@ impl RouteTable {
 pub type ConfigSnapshot = Rc<Arc<CoreSettings>>;
 
 impl CoreSettings {
-    /// The endpoint that all requests go to, if there is only one.
+    /// The endpoint that all requests go to, if there is only one and no backlog waits for it.
     pub fn only_endpoint(&self) -> Option<(EndpointId, RouteId)> {
-        self.first.filter(|_| self.direct.len() == 1 && self.queued.is_empty())
+        self.first.filter(|_| {
+            self.direct.len() == 1
+                && self.queued.is_empty()
+                && self.outage_queues.iter().all(|it| it.1.depth().is_empty())
+        })
     }
 
     /// Decides whether a newly read head is rewritten for its endpoint at once, or kept

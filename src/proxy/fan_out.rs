@@ -5,11 +5,8 @@
 //! accepted the request then gets duplicate samples; a queue recognises the retry and skips it.
 
 use std::cmp::Reverse;
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
@@ -19,17 +16,18 @@ use crate::ledger::attempt::Attempt;
 use crate::ledger::group_ledger::Answer;
 use crate::proxy::core::{ConfigSnapshot, Core};
 use crate::proxy::journaling;
-use crate::proxy::queueing::{Appender, Queueing};
+use crate::proxy::queueing::Appender;
+use crate::proxy::recipients::{Recipients, Sent};
 use crate::runtime::clock::DeadlineSlot;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conflicts::Retrier;
-use crate::upstream::conn::{EndpointId, UpstreamConn};
+use crate::upstream::conn::UpstreamConn;
 use crate::upstream::delivery::{Delivery, RequestFormats};
 use crate::upstream::endpoint::{Ending, Recipient, SendContext, WaitingPlace};
 use crate::upstream::exchange::SendError;
 use crate::upstream::outcome::{Outcome, Response, Severity, whole_seconds};
 use crate::wire::http::answer::AnswerHead;
-use crate::wire::http::meaning::{Kept, WriteStatus};
+use crate::wire::http::meaning::WriteStatus;
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::rewrite::HeadForm;
 use crate::wire::http::user_agent::{is_denial_retried, is_retried};
@@ -57,8 +55,20 @@ pub enum RetryOwner {
     Ledger(Option<UnixMillis>),
 }
 
-/// A boxed future that need not be `Send`.
-pub type Boxed<'s, T> = Pin<Box<dyn Future<Output = T> + 's>>;
+impl Sent for Delivery {
+    fn of(outcome: Outcome) -> Delivery {
+        Delivery::own(outcome)
+    }
+
+    fn outcome(&self) -> Outcome {
+        self.outcome
+    }
+
+    fn is_outage(&self, request: &WriteRequest) -> bool {
+        self.outcome.is_outage()
+            || self.code().is_some_and(|it| is_denial_retried(request.head(), it))
+    }
+}
 
 /// Sends a request to every endpoint, as long as this node leads the group. If `recorded_for` is
 /// set, the request is journaled under that source.
@@ -146,64 +156,23 @@ async fn send_to_each(
     let direct = async |id| {
         // Check the lead again: queueing the previous request may have waited for the disk.
         if !config.queued.is_empty() && !may_send() {
-            return (place(id), Delivery::of_error(SendError::NotLeading));
+            return Delivery::of_error(SendError::NotLeading);
         }
         // Each endpoint has its own deadline, so that a hanging one does not affect the others.
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
         let delivery = Delivery::of(&formats, to).await;
-        (place(id), settle(delivery, to, &request, (retry_owner, config.direct.len())))
+        settle(delivery, to, &request, (retry_owner, config.direct.len()))
     };
-    let queueing = Queueing::of(core, config, group, &request);
-    let mut all: Vec<Boxed<'_, _>> = Vec::new();
-    for id in &config.direct {
-        all.push(Box::pin(direct(*id)));
-    }
-    for (id, append) in queueing.appends(Appender::Source) {
-        let place = place(id);
-        all.push(Box::pin(async move { (place, Delivery::own(Outcome::of_queue(append.await))) }));
-    }
-    let results = join_all(all).await;
+    let recipients = Recipients::of(core, config, group, &request);
+    let results = recipients.send(Appender::Source, direct).await;
     // A denied request is not finished, because some senders retry after a 401 too.
     if results.iter().all(|it| it.1.outcome.severity() < Severity::Answered(WriteStatus::Denied)) {
-        queueing.on_stored_everywhere();
+        recipients.on_finished();
     } else {
-        let outcomes = results.iter().map(|it| (config.endpoints.all()[it.0].id, it.1.outcome));
-        expect_duplicates(core, &context, &request, outcomes);
+        recipients.on_unfinished(results.iter().map(|it| (it.0, it.1.outcome)));
     }
-    combine(core, &context, results)
-}
-
-/// Tells the endpoints that have stored a request that its retry will reach them too.
-pub fn expect_duplicates(
-    core: &Core,
-    context: &SendContext<'_>,
-    request: &WriteRequest,
-    outcomes: impl Iterator<Item = (EndpointId, Outcome)>,
-) {
-    let slot = &core.deadlines.slot();
-    for (id, outcome) in outcomes {
-        if matches!(outcome, Outcome::Stored | Outcome::StoredChanged | Outcome::AssumedStored) {
-            Recipient { context, slot, id, may_send: &|| false }.on_kept(request, Kept::All);
-        }
-    }
-}
-
-/// Runs all futures concurrently, and returns their results in order of completion.
-pub async fn join_all<T>(mut under_way: Vec<Boxed<'_, T>>) -> Vec<T> {
-    let mut results = Vec::with_capacity(under_way.len());
-    poll_fn(|context| {
-        under_way.retain_mut(|future| match future.as_mut().poll(context) {
-            Poll::Ready(result) => {
-                results.push(result);
-                false
-            }
-            Poll::Pending => true,
-        });
-        if under_way.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    results
+    combine(core, &context, Vec::from_iter(results.into_iter().map(|(id, it)| (place(id), it))))
 }
 
 /// Returns the worst response, and the attempt as a whole. Each delivery comes with its endpoint's

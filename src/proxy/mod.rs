@@ -9,7 +9,7 @@
 //! 4. [`conn`] follows the route. On the leader, and on a mirror, `conn/merge.rs` decodes
 //!    the body and asks the group's [`ledger`](crate::ledger) which samples to send now.
 //!    [`fan_out`] sends them to the endpoints through
-//!    [`upstream::delivery`](crate::upstream::delivery), and `queueing.rs` appends them to the
+//!    [`upstream::delivery`](crate::upstream::delivery), or `recipients.rs` has them appended to
 //!    queues, which [`queue::io::sender`](crate::queue::io::sender) drains. Other nodes relay the
 //!    request to the leader, or wait until there is one ([`parking`]).
 //! 5. `conn/answer.rs` writes the response.
@@ -57,6 +57,7 @@ pub mod labelled_body;
 pub mod parking;
 mod query_place;
 mod queueing;
+mod recipients;
 pub mod replay;
 pub mod side_reader;
 pub mod silence_watch;

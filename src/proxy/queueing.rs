@@ -1,8 +1,9 @@
-//! Puts a remote write request into the queues of all endpoints that have one.
+//! Puts a remote write request into the queues of endpoints.
 //!
 //! A source retries its request when any endpoint has failed. A queue recognises the retry by a
 //! hash, and does not store it twice.
 
+use std::cell::OnceCell;
 use std::future::{Future, ready};
 use std::hash::Hasher as _;
 use std::pin::Pin;
@@ -10,7 +11,7 @@ use std::pin::Pin;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
 use crate::base::source_key::SourceKey;
-use crate::election::group_state::GroupState;
+use crate::election::source::GroupName;
 use crate::proxy::core::{Core, CoreSettings};
 use crate::queue::io::handle::{PendingAppends, QueueHandle};
 use crate::queue::io::inbox::Append;
@@ -39,10 +40,18 @@ pub struct Queueing<'s> {
     core: &'s Core,
     config: &'s CoreSettings,
     request: &'s WriteRequest,
+    name: &'s GroupName,
+    /// Computed at the first append.
+    keys: OnceCell<Keys>,
+}
+
+/// What a queue knows a request by.
+#[derive(Clone, Copy)]
+struct Keys {
     /// A hash of the request's tenant and group.
     group: SourceKey,
     tenant: SourceKey,
-    /// The digest of the body. Like `hash`, it is zero if there are no queues.
+    /// The digest of the body.
     digest: u128,
     /// A hash of the body and the identifying headers, by which a queue recognises a retry.
     hash: u128,
@@ -54,44 +63,37 @@ impl<'s> Queueing<'s> {
     pub fn of(
         core: &'s Core,
         config: &'s CoreSettings,
-        group: &GroupState,
+        name: &'s GroupName,
         request: &'s WriteRequest,
     ) -> Queueing<'s> {
-        let mut queueing = Queueing {
-            core,
-            config,
-            request,
-            group: SourceKey::default(),
-            tenant: SourceKey::default(),
-            digest: 0,
-            hash: 0,
-        };
-        if !config.queued.is_empty() {
-            let tenant_headers = &config.identity_config.tenant_headers;
-            queueing.group = SourceKey::of(&[&group.name.tenant, &group.name.group]);
-            queueing.tenant = SourceKey::of(&[&group.name.tenant]);
-            queueing.digest = request.digest();
-            queueing.hash = request_hash(request.head(), queueing.digest, tenant_headers);
-        }
-        queueing
+        Queueing { core, config, request, name, keys: OnceCell::new() }
     }
 
-    /// Begins to store the request in each queue.
-    pub fn appends(
-        &self,
-        appender: Appender,
-    ) -> impl Iterator<Item = (EndpointId, PendingAppend<'s>)> {
-        self.config.queued.iter().map(move |(id, queue)| {
-            if appender == Appender::Source && queue.depth().refuses(self.request.source()) {
-                self.core.handle.counters.add(Counter::QueueRefused, 1);
-                return (*id, Box::pin(ready(Err(Refusal::QueueFull))) as PendingAppend<'s>);
+    fn keys(&self) -> Keys {
+        *self.keys.get_or_init(|| {
+            let (GroupName { tenant, group, .. }, digest) = (self.name, self.request.digest());
+            let tenant_headers = &self.config.identity_config.tenant_headers;
+            Keys {
+                group: SourceKey::of(&[tenant, group]),
+                tenant: SourceKey::of(&[tenant]),
+                digest,
+                hash: request_hash(self.request.head(), digest, tenant_headers),
             }
-            (*id, self.append(*id, queue))
         })
     }
 
-    fn append(&self, id: EndpointId, queue: &'s QueueHandle) -> PendingAppend<'s> {
-        let Queueing { core, group, tenant, digest, hash, .. } = *self;
+    /// Begins to store the request in an endpoint's queue.
+    pub fn append(
+        &self,
+        id: EndpointId,
+        queue: &'s QueueHandle,
+        appender: Appender,
+    ) -> PendingAppend<'s> {
+        let (core, Keys { group, tenant, digest, hash }) = (self.core, self.keys());
+        if appender == Appender::Source && queue.depth().refuses(self.request.source()) {
+            core.handle.counters.add(Counter::QueueRefused, 1);
+            return Box::pin(ready(Err(Refusal::QueueFull)));
+        }
         let (request, source) = (self.request.clone(), self.request.source());
         let time = core.clock.unix_now();
         let append = Append { request, source, group, tenant, time, digest, hash: Some(hash) };
@@ -108,8 +110,9 @@ impl<'s> Queueing<'s> {
     /// Marks the request as finished at every endpoint. An identical request after this is not a
     /// retry, and is stored again.
     pub fn on_stored_everywhere(&self) {
-        let queues = self.config.queued.iter();
-        queues.for_each(|(_, queue)| queue.stored_everywhere(self.group, self.hash));
+        let Some(keys) = self.keys.get() else { return };
+        let queues = self.config.queued.iter().chain(&self.config.outage_queues);
+        queues.for_each(|(_, queue)| queue.stored_everywhere(keys.group, keys.hash));
     }
 }
 

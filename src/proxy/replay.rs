@@ -17,9 +17,10 @@ use crate::ledger::group_ledger::{Answer, DenialTimeout};
 use crate::ledger::io::driver::{LedgerDriver, Outgoing};
 use crate::ledger::io::registry::{LedgerAgenda, LedgerHandle};
 use crate::proxy::core::{Core, LedgerTask, ReaderPlace};
-use crate::proxy::fan_out::{Boxed, expect_duplicates, is_denial_an_outage, join_all};
+use crate::proxy::fan_out::is_denial_an_outage;
 use crate::proxy::journaling::{self, record_sending};
-use crate::proxy::queueing::{Appender, Queueing};
+use crate::proxy::queueing::Appender;
+use crate::proxy::recipients::{Recipients, Sent};
 use crate::runtime::metrics::Counter;
 use crate::runtime::planted_panic::panic_if_planted;
 use crate::upstream::endpoint::{Ending, Endpoint, Recipient, WaitingPlace};
@@ -195,25 +196,18 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     let direct = async |id| {
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
-        (id, send_to_one(core, group, &request, denied_max, to).await)
+        send_to_one(core, group, &request, denied_max, to).await
     };
-    let queueing = Queueing::of(core, &config, group, &request);
-    let mut all: Vec<Boxed<'_, _>> = Vec::new();
-    for id in &config.direct {
-        all.push(Box::pin(direct(*id)));
-    }
-    for (id, append) in queueing.appends(Appender::Replay) {
-        all.push(Box::pin(async move { (id, Replayed::of(Outcome::of_queue(append.await))) }));
-    }
-    let results = join_all(all).await;
+    let recipients = Recipients::of(core, &config, group, &request);
+    let results = recipients.send(Appender::Replay, direct).await;
     let place = |id| config.endpoints.place(id).unwrap_or_default();
     let mut attempt = Attempt::of(results.iter().map(|(id, it)| (place(*id), it.outcome)));
     if matches!(attempt.answer, Answer::Stored | Answer::Rejected | Answer::Denied) {
-        queueing.on_stored_everywhere();
+        recipients.on_finished();
         let invalid_samples = results.iter().map(|it| it.1.invalid_samples).max();
         core.handle.counters.add(Counter::SamplesRefused, invalid_samples.unwrap_or_default());
     } else {
-        expect_duplicates(core, &context, &request, results.iter().map(|it| (it.0, it.1.outcome)));
+        recipients.on_unfinished(results.iter().map(|it| (it.0, it.1.outcome)));
         let failed = results.into_iter().filter(|it| !it.1.outcome.is_acknowledged());
         let both =
             |one: Vec<bool>, other| one.into_iter().zip(other).map(|(a, b)| a && b).collect();
@@ -232,11 +226,21 @@ struct Replayed {
     invalid_samples: u64,
     /// See [`Attempt::filtered`].
     filtered: Vec<bool>,
+    /// The failure is a denial of this source alone.
+    is_denied: bool,
 }
 
-impl Replayed {
+impl Sent for Replayed {
     fn of(outcome: Outcome) -> Replayed {
-        Replayed { outcome, invalid_samples: 0, filtered: Vec::new() }
+        Replayed { outcome, invalid_samples: 0, filtered: Vec::new(), is_denied: false }
+    }
+
+    fn outcome(&self) -> Outcome {
+        self.outcome
+    }
+
+    fn is_outage(&self, _: &WriteRequest) -> bool {
+        self.outcome.is_outage() && !self.is_denied
     }
 }
 
@@ -295,7 +299,7 @@ async fn send_to_one(
                 _ => Outcome::Failed { retry_after },
             };
             to.on_failed(request, WaitingPlace::Hold, message, retry_after);
-            return Replayed { filtered, ..Replayed::of(outcome) };
+            return Replayed { filtered, is_denied, ..Replayed::of(outcome) };
         }
     };
     let is_answered = losses.is_answered || is_denied;

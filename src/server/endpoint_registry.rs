@@ -97,12 +97,14 @@ impl EndpointRegistry {
         common: &SharedCoreSettings,
         queued: Vec<(EndpointId, QueueHandle)>,
     ) -> CoreSettings {
-        let direct = self.direct().map(|endpoint| endpoint.id).collect();
+        let direct = Vec::from_iter(self.direct().map(|endpoint| endpoint.id));
+        let (outage_queues, queued) = queued.into_iter().partition(|it| direct.contains(&it.0));
         let first = self.direct().next();
         CoreSettings {
             endpoints: Endpoints::new(self.endpoints().cloned().collect()),
             direct,
             queued,
+            outage_queues,
             first: first.and_then(|it| Some((it.id, self.routes.add(&it.route)?))),
             routes: self.routes.clone(),
             common_route: Route::common(),
@@ -161,6 +163,7 @@ impl EndpointRegistry {
             name: setting.name.clone(),
             is_trial: setting.is_trial,
             retries_rate_limits: setting.retries_rate_limits,
+            queues_in_outage: setting.queues_in_outage,
             route: Arc::new(setting.route(&config.instance_id)),
             has_login: setting.has_login(),
             credentials,

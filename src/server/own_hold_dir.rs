@@ -53,6 +53,10 @@ pub struct OwnHoldDir {
 }
 
 impl StateHome {
+    pub(super) fn path(&self) -> Option<&Path> {
+        self.0.as_deref().ok()
+    }
+
     /// Reads systemd's variable, or else those of the XDG Base Directory Specification.
     pub fn of(variable: impl Fn(&str) -> Option<OsString>) -> StateHome {
         let absolute = |path: Option<PathBuf>| path.filter(|it| it.is_absolute());

@@ -4,12 +4,14 @@
 //! A queue is opened before the cores learn of it, and closed after the last request that may use
 //! it.
 
+use std::error::Error;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Weak};
 
+use super::outage_queues::OutageQueues;
 use super::start_error::StartError;
 use crate::admin::state::{AdminState, EndpointQueue};
-use crate::base::limits::QUEUE_RETIRE_MAX;
+use crate::base::limits::{QUEUE_RETIRE_MAX, TICK_100MS};
 use crate::base::text::counted;
 use crate::base::time::Millis;
 use crate::config::Config;
@@ -20,6 +22,7 @@ use crate::queue::format::Salt;
 use crate::queue::io::handle::{QueueHandle, RunningQueue};
 use crate::queue::io::sender::{QueueSenderHandle, SenderSetup};
 use crate::queue::io::waker::{SenderWaker, WakeReceiver};
+use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::Counters;
 use crate::upstream::conn::EndpointId;
@@ -29,6 +32,7 @@ use crate::upstream::endpoint::Endpoint;
 pub struct OpenedQueue {
     endpoint: Arc<Endpoint>,
     setting: QueueSetting,
+    is_for_outages: bool,
     /// Whether the endpoint accepts samples out of order.
     out_of_order: OutOfOrder,
     /// The open queue. Its requests have endpoint-independent heads, see
@@ -42,19 +46,47 @@ pub struct OpenedQueue {
 pub struct ActiveQueue {
     pub endpoint: Arc<Endpoint>,
     pub setting: QueueSetting,
+    /// The endpoint is direct, and this queue takes its requests only while it is down.
+    pub is_for_outages: bool,
     /// Whether the endpoint accepts samples out of order.
     out_of_order: OutOfOrder,
     running: RunningQueue,
     sender: QueueSenderHandle,
 }
 
+/// Waits for the last process to close its outage queues, and warns of those that this one won't send.
+pub fn await_outage_queues(outage_queues: &OutageQueues, config: &Config, clock: Clock, log: &Log) {
+    let deadline = clock.now().after(config.shutdown_timeout);
+    while outage_queues.are_in_use(config) && clock.now() < deadline {
+        std::thread::sleep(TICK_100MS.into());
+    }
+    for dir in outage_queues.left_behind(config) {
+        log.warn(&format!(
+            "{} may have requests from an outage of an endpoint that has been changed or removed since. \
+             To send them, give an endpoint 'delivery: queued' with this queue.dir. Otherwise delete it",
+            dir.display()
+        ));
+    }
+}
+
 /// Opens the queues of all endpoints that have one. After an error, none is open.
 pub fn open<'e>(
     endpoints: impl Iterator<Item = &'e (Setting, Arc<Endpoint>)>,
+    outage_queues: &OutageQueues,
+    config: &Config,
+    log: &Log,
 ) -> Result<Vec<OpenedQueue>, StartError> {
     let mut opened: Vec<OpenedQueue> = Vec::new();
     for (setting, endpoint) in endpoints {
-        match open_one(setting, endpoint) {
+        let one = match &setting.delivery {
+            Delivery::Queued(queue) => open_one(setting, queue, endpoint).map(Some),
+            Delivery::Direct => Ok(open_for_outages(setting, endpoint, outage_queues, config).unwrap_or_else(|why| {
+                let name = &setting.name;
+                log.warn(&format!("endpoint '{name}' delays the others when it is down, because it has no queue for outages: {why}"));
+                None
+            })),
+        };
+        match one {
             Ok(one) => opened.extend(one),
             Err(error) => {
                 opened.into_iter().for_each(|one| one.running.stop());
@@ -65,11 +97,21 @@ pub fn open<'e>(
     Ok(opened)
 }
 
+fn open_for_outages(
+    setting: &Setting,
+    endpoint: &Arc<Endpoint>,
+    outage_queues: &OutageQueues,
+    config: &Config,
+) -> Result<Option<OpenedQueue>, Box<dyn Error>> {
+    let queue = outage_queues.prepare(setting, config)?;
+    Ok(queue.map(|it| open_one(setting, &it, endpoint)).transpose()?)
+}
+
 fn open_one(
     of_endpoint: &Setting,
+    queue: &QueueSetting,
     endpoint: &Arc<Endpoint>,
-) -> Result<Option<OpenedQueue>, StartError> {
-    let Delivery::Queued(queue) = &of_endpoint.delivery else { return Ok(None) };
+) -> Result<OpenedQueue, StartError> {
     let (waker, wake_receiver) = SenderWaker::new().map_err(StartError::Thread)?;
     let wake = Arc::new(move || waker.wake_if_wanted());
     let out_of_order = of_endpoint.out_of_order;
@@ -77,7 +119,8 @@ fn open_one(
     let running = RunningQueue::start(&queue.dir, store, Salt(random_seed()), wake)
         .map_err(|error| StartError::Queue(queue.dir.clone(), error))?;
     let (endpoint, setting) = (endpoint.clone(), queue.clone());
-    Ok(Some(OpenedQueue { endpoint, setting, out_of_order, running, wake_receiver }))
+    let is_for_outages = of_endpoint.delivery == Delivery::Direct;
+    Ok(OpenedQueue { endpoint, setting, is_for_outages, out_of_order, running, wake_receiver })
 }
 
 /// Returns a number that nobody outside can guess.
@@ -116,7 +159,8 @@ impl OpenedQueue {
         admin_state: &AdminState,
         config: &Config,
     ) -> Result<ActiveQueue, StartError> {
-        let OpenedQueue { endpoint, setting, out_of_order, running, wake_receiver } = self;
+        let OpenedQueue { endpoint, setting, is_for_outages, out_of_order, running, wake_receiver } =
+            self;
         let place = admin_state.sender_counters.get(endpoint.id.0);
         // An earlier sender of this endpoint has ended, so the counters have one writer.
         let counters = place.map(|place| {
@@ -138,7 +182,7 @@ impl OpenedQueue {
                 // One core sends from each queue; the queues are spread over the cores.
                 let cores = &admin_state.cores;
                 cores[endpoint.id.0 % cores.len()].change(ConfigChange::Queue(Box::new(unstarted)));
-                Ok(ActiveQueue { endpoint, setting, out_of_order, running, sender })
+                Ok(ActiveQueue { endpoint, setting, is_for_outages, out_of_order, running, sender })
             }
             Err(error) => {
                 running.stop();
@@ -162,7 +206,7 @@ impl ActiveQueue {
     /// Returns the queue as the admin listener shows it.
     pub fn status(&self, is_removed: bool) -> EndpointQueue {
         let (endpoint, queue) = (self.endpoint.name.clone(), self.running.queue.clone());
-        EndpointQueue { endpoint, queue, is_removed }
+        EndpointQueue { endpoint, queue, is_removed, is_for_outages: self.is_for_outages }
     }
 
     /// Returns a warning if a removed endpoint's queue is closed before it is empty.
@@ -186,7 +230,25 @@ impl ActiveQueue {
             let name = &self.endpoint.name;
             log.error(&format!("queue of endpoint '{name}' has stopped sending: {error}"));
         }
+        let queue = self.running.queue.clone();
         self.running.stop();
+        if self.is_for_outages && queue.depth().is_empty() {
+            // If the folder stays, the next process finds an empty queue in it.
+            let _ = std::fs::remove_dir_all(&self.setting.dir);
+        }
+    }
+
+    /// Returns an error if `endpoint` would get a queue of its own while this one has its backlog.
+    pub fn fault(&self, endpoint: &Setting) -> Option<String> {
+        let is_replaced = self.is_for_outages
+            && endpoint.name == self.endpoint.name
+            && endpoint.delivery != Delivery::Direct;
+        (is_replaced && !self.running.queue.depth().is_empty()).then(|| {
+            format!(
+                "endpoint '{}': the requests from its outage are still being sent, and new ones would overtake them: reload again when they are",
+                endpoint.name
+            )
+        })
     }
 }
 

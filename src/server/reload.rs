@@ -20,10 +20,12 @@ use crate::base::limits::RELOAD_TIMEOUT;
 use crate::base::text::counted;
 use crate::base::time::Millis;
 use crate::config::Config;
+use crate::config::endpoint::EndpointSetting;
 use crate::config::queue::Delivery;
 use crate::election::thread_settings::SharedThreadSettings;
 use crate::proxy::core::{ConfigChange, CoreHandle, CoreSettings};
 use crate::server::hold_keeper::KeeperHandle;
+use crate::server::outage_queues::OutageQueues;
 use crate::upstream::endpoint::Endpoint;
 
 /// Reads the configuration again, given the current one.
@@ -52,6 +54,7 @@ pub struct ReloadState {
     /// Earlier settings, as long as requests use them.
     previous: Vec<Weak<CoreSettings>>,
     queues: Vec<ActiveQueue>,
+    outage_queues: OutageQueues,
     /// Queues of removed endpoints that are not closed yet.
     retiring: Vec<RetiringQueue>,
     /// The threads that close the retiring queues.
@@ -210,6 +213,8 @@ impl Reloader {
         let mut faults = changes.faults;
         let retiring = state.retiring.iter();
         faults.extend(retiring.flat_map(|it| config.endpoints.iter().filter_map(|e| it.fault(e))));
+        let queues = state.queues.iter();
+        faults.extend(queues.flat_map(|it| config.endpoints.iter().filter_map(|e| it.fault(e))));
         let admin_state = &self.admin_state;
         let registry = match state.registry.updated(&config, admin_state.clock, &admin_state.log) {
             Ok(registry) => registry,
@@ -222,9 +227,9 @@ impl Reloader {
         if !faults.is_empty() {
             return Err(faults);
         }
-        let new = registry.with_settings().filter(|(it, _)| !state.has_queue(&it.name));
-        let opened =
-            queues::open(new).and_then(|it| queues::start_senders(it, admin_state, &config));
+        let new = registry.with_settings().filter(|(it, _)| !state.has_queue(it));
+        let opened = queues::open(new, &state.outage_queues, &config, &admin_state.log)
+            .and_then(|it| queues::start_senders(it, admin_state, &config));
         let opened = opened.map_err(|error| vec![error.to_string()])?;
         Ok(PreparedReload { config, changes: changes.taken, registry, queues: opened })
     }
@@ -234,7 +239,8 @@ impl Reloader {
         let PreparedReload { config, changes, registry, queues: opened } = ready;
         let (admin_state, now) = (&self.admin_state, self.admin_state.clock.now());
         state.queues.extend(opened);
-        let removed = state.keep_queues(&config, &registry);
+        let (unused, removed): (Vec<_>, Vec<_>) =
+            state.keep_queues(&config, &registry).into_iter().partition(|it| it.is_for_outages);
         let queued = state.queues.iter().map(ActiveQueue::handle).collect();
         let settings = Arc::new(registry.core_settings(&config, &self.shared, queued));
         let previous = std::mem::replace(&mut state.settings, settings);
@@ -253,6 +259,11 @@ impl Reloader {
         (state.config, state.registry) = (config, registry);
         admin_state.upstreams.store(Arc::new(state.upstreams_for_status()));
         let late = notify_cores(&admin_state.cores, &state.settings);
+        // A request that still has the old settings is refused by a closed queue, and retried.
+        for queue in unused {
+            queue.leftover_warning().inspect(|it| admin_state.log.warn(it));
+            queue.stop(now, &admin_state.log);
+        }
         let mut said = match changes.is_empty() {
             true => "nothing has changed".to_owned(),
             false => changes.join(", "),
@@ -320,15 +331,28 @@ impl ReloadState {
         registry: EndpointRegistry,
         settings: Arc<CoreSettings>,
         queues: Vec<ActiveQueue>,
+        outage_queues: OutageQueues,
         hold_keeper: Option<KeeperHandle>,
     ) -> ReloadState {
         let (previous, retiring, closing) = Default::default();
-        ReloadState { hold_keeper, config, registry, settings, previous, queues, retiring, closing }
+        ReloadState {
+            hold_keeper,
+            config,
+            registry,
+            settings,
+            previous,
+            queues,
+            outage_queues,
+            retiring,
+            closing,
+        }
     }
 
-    fn has_queue(&self, name: &str) -> bool {
-        let has = |endpoint: &Endpoint| endpoint.name == *name;
-        self.queues.iter().any(|it| has(&it.endpoint))
+    /// Returns whether the endpoint has the kind of queue that goes with its delivery.
+    fn has_queue(&self, endpoint: &EndpointSetting) -> bool {
+        let has = |it: &Endpoint| it.name == endpoint.name;
+        let is_direct = endpoint.delivery == Delivery::Direct;
+        self.queues.iter().any(|it| has(&it.endpoint) && it.is_for_outages == is_direct)
             || self.retiring.iter().any(|it| has(&it.endpoint))
     }
 
@@ -351,7 +375,12 @@ impl ReloadState {
         let mut removed = Vec::new();
         for mut queue in std::mem::take(&mut self.queues) {
             let endpoint = registry.endpoints().find(|it| it.name == queue.endpoint.name);
-            match (wanted(&queue.endpoint.name), endpoint) {
+            let setting = match (wanted(&queue.endpoint.name), queue.is_for_outages) {
+                (setting, false) => setting,
+                (None, true) => Some(queue.setting.clone()),
+                (Some(_), true) => None,
+            };
+            match (setting, endpoint) {
                 (Some(setting), Some(endpoint)) => {
                     queue.change(endpoint, setting, config);
                     self.queues.push(queue);

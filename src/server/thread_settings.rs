@@ -59,7 +59,16 @@ fn descriptors_of(config: &Config) -> (usize, usize) {
     // may need two descriptors, because of the duplicate handle used for connecting and for
     // vectored writes.
     let connections = (config.endpoints.len() - queues.clone().count()).max(1);
-    (2 * connections, queues.sum::<usize>() + process::admin_descriptors(config.admin.is_some()))
+    // An outage queue's connections take the place of its endpoint's direct ones.
+    let for_outages = config.endpoints.iter().filter(|it| {
+        it.delivery == Delivery::Direct && it.queues_in_outage && config.endpoints.len() > 1
+    });
+    let for_outages = for_outages.map(|_| process::queue_descriptors(0));
+    (
+        2 * connections,
+        queues.chain(for_outages).sum::<usize>()
+            + process::admin_descriptors(config.admin.is_some()),
+    )
 }
 
 /// Returns the most sources that a group may have. With `--source-identity connection`, each
@@ -107,9 +116,9 @@ mod tests {
         let direct = || Delivery::Direct;
         assert_eq!(needed(vec![direct()], false), (2, 0));
         assert_eq!(needed(vec![direct()], true), (2, ADMIN_DESCRIPTORS));
-        assert_eq!(needed(vec![direct(), direct()], false), (4, 0));
-        let (one, both) = (QUEUE_DESCRIPTORS + 2, 2 * QUEUE_DESCRIPTORS + 2 + 16);
+        assert_eq!(needed(vec![direct(), direct()], false), (4, 2 * QUEUE_DESCRIPTORS));
+        let (one, all) = (QUEUE_DESCRIPTORS + 2, 3 * QUEUE_DESCRIPTORS + 2 + 16);
         assert_eq!(needed(vec![queued(1)], false), (2, one));
-        assert_eq!(needed(vec![direct(), queued(1), queued(8)], false), (2, both));
+        assert_eq!(needed(vec![direct(), queued(1), queued(8)], false), (2, all));
     }
 }

@@ -52,6 +52,8 @@ pub struct Endpoint {
     pub is_trial: bool,
     /// A source gets 503 for this endpoint's 429, while its samples are fresh.
     pub retries_rate_limits: bool,
+    /// While the endpoint is down and another is up, its requests go to a queue.
+    pub queues_in_outage: bool,
     /// Rewrites the heads of requests for this endpoint.
     pub route: Arc<Route>,
     /// The entry has credentials of any kind.
@@ -529,6 +531,7 @@ mod tests {
             Arc::new(Endpoint {
                 is_trial: false,
                 retries_rate_limits: true,
+                queues_in_outage: false,
                 id: EndpointId(number),
                 config_version: ConfigVersion(config_version),
                 name: number.to_string(),

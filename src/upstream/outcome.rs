@@ -165,6 +165,23 @@ impl Outcome {
         self.severity() <= Severity::Answered(WriteStatus::Taken)
     }
 
+    /// Returns whether the endpoint can't take any request now. A limit does not count: it may last.
+    pub fn is_outage(self) -> bool {
+        use Refusal::*;
+        matches!(
+            self,
+            Outcome::Failed { .. }
+                | Outcome::Refused(
+                    EndpointUnreachable
+                        | EndpointUnreadable
+                        | EndpointTimedOut
+                        | EndpointRedirects
+                        | EndpointLacksCredentials
+                        | EndpointDenies
+                )
+        )
+    }
+
     pub fn retry_after(self) -> Option<Millis> {
         match self {
             Outcome::Throttled { retry_after, .. } | Outcome::Failed { retry_after } => retry_after,

@@ -85,7 +85,7 @@ fn every_bad_file_has_all_its_faults_reported_with_their_lines() {
 #[test]
 fn endpoints_that_delay_each_other_and_rules_for_a_replica_label_get_a_warning() {
     let folder = crate::support::Folder::new();
-    let text = "replica_labels: [r]\nremote_write:\n- url: http://a/w\n- url: http://b/w\n  \
+    let text = "hold_dir: none\nreplica_labels: [r]\nremote_write:\n- url: http://a/w\n- url: http://b/w\n  \
         write_relabel_configs:\n  - {source_labels: [r], regex: one, action: drop}\n  \
         - {regex: r, action: labeldrop}\n  - {target_label: r, replacement: x}\n  \
         - {source_labels: [r], regex: x, action: keep}\n";

@@ -239,6 +239,7 @@ fn outside(setting: &config::endpoint::EndpointSetting, log: &Log) -> Endpoint {
     Endpoint {
         is_trial: false,
         has_login: false,
+        queues_in_outage: false,
         retries_rate_limits: true,
         id: EndpointId(0),
         config_version: ConfigVersion::default(),

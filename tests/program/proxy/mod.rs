@@ -32,6 +32,7 @@ mod instance_keys;
 mod merge;
 mod oddities;
 pub mod offers;
+mod outage_queues;
 mod outages;
 mod own_hold_dir;
 mod queries;
