@@ -244,6 +244,8 @@ impl Loss {
             }
             // A request without samples is no loss: metadata is resent regularly.
             Ok(_) => self,
+            // With `sample_age_limit`, Prometheus retries with an empty body once all samples are too old.
+            Err(_) if request.body().is_empty() => self,
             Err(_) => Loss { requests: 1, ..self },
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{InboundRequest, SourceConn};
 use crate::incidents::loss_list::{Loss, LossCause};
-use crate::wire::http::head::{Head, header_room};
+use crate::wire::http::head::{Framing, Head, header_room};
 use crate::wire::http::reply::Refusal;
 use crate::wire::http::user_agent::is_retried;
 use crate::wire::remote_write::announcement::Intent;
@@ -13,7 +13,8 @@ impl SourceConn {
     pub(super) fn list_if_lost(&self, refusal: Refusal, request: Option<&InboundRequest>) {
         let intent =
             || request.map_or_else(|| Intent::of_refused(self.buffer.bytes()), |it| it.intent);
-        if !refusal.is_unlisted_loss() || intent() != Intent::Metrics {
+        let is_empty = request.is_some_and(|it| it.framing == Framing::Length(0));
+        if is_empty || !refusal.is_unlisted_loss() || intent() != Intent::Metrics {
             return;
         }
         let (core, (status, why), sender) =

@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 use crate::proxy::admin::{admin, get, text, with_admin};
 use crate::proxy::completeness::await_status;
-use crate::proxy::fan::before_all;
+use crate::proxy::evidence::losses;
+use crate::proxy::fan::{before_all, stanza};
 use crate::proxy::handover::{await_hand_overs, now_ms, quick};
+use crate::proxy::relabel::rig_of;
 use crate::proxy::storage::*;
 use crate::support::*;
 use serde_json::json;
@@ -286,6 +288,22 @@ fn a_source_that_is_forwarded_unread_keeps_fresh_samples_through_a_rate_limit() 
     let mut push = |at| source.ask(&request("old", 1, "", &scrape(&["s0"], at))).status;
     assert_eq!([0, -70_000, 600_000].map(|it| push(now_ms() + it)), [503, 429, 429]);
     rig.stop();
+}
+
+#[test]
+fn an_empty_body_that_gets_400_is_no_loss_and_any_other_is() {
+    let endpoint = Endpoint::start(|_| Verdict::refuse(400, "snappy: corrupt input").answer);
+    let storage = Storage::start(|_| Verdict::take());
+    let queued = Rig::start(&storage, Way::Queued);
+    for rig in [rig_of(&[stanza(&endpoint, "", &[])]), queued] {
+        for body in [&b""[..], b"\xff"] {
+            let write = remote_write("a", 1, "prometheus.WriteRequest", body);
+            assert_eq!(rig.proxy.connect().ask(&write).status, 400);
+            until("only that is listed", || losses(&rig).len() == body.len());
+        }
+        assert_eq!(rig.status()["losses"][0]["requests"], 1);
+        rig.stop();
+    }
 }
 
 #[test]
