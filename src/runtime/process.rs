@@ -68,6 +68,23 @@ fn lowest_memory_limit(read: impl Fn(&str) -> Option<String>) -> Option<usize> {
     read("/proc/self/cgroup")?.lines().filter_map(of_hierarchy).min()
 }
 
+/// Returns whether this process has three quarters of the memory that its control group or the
+/// machine can give it.
+pub fn is_short_of_memory() -> bool {
+    has_most_memory(|path| fs::read_to_string(path).ok())
+}
+
+fn has_most_memory(read: impl Fn(&str) -> Option<String>) -> bool {
+    let bytes_in = |path: &str, field: &str| {
+        let text = read(path)?;
+        let value = text.lines().find_map(|line| line.strip_prefix(field))?;
+        Some(value.trim().strip_suffix(" kB")?.parse::<usize>().ok()?.saturating_mul(1024))
+    };
+    let Some(resident) = bytes_in("/proc/self/status", "VmRSS:") else { return false };
+    let of_machine = bytes_in("/proc/meminfo", "MemAvailable:").map(|it| it + resident);
+    of_machine.into_iter().chain(lowest_memory_limit(&read)).any(|it| resident >= it / 4 * 3)
+}
+
 /// Raises the limit of descriptors as far as allowed, and returns the number of source connections
 /// that fit beside `others`. Each may need `per_connection` descriptors for its endpoints, besides
 /// its own.
@@ -119,6 +136,25 @@ mod tests {
             (connections_within_limit(1064, 0, 0), connections_within_limit(10, 32, 0)),
             (1000, 1)
         );
+    }
+
+    #[test]
+    fn memory_is_short_near_the_limit_of_the_control_group_or_of_the_machine() {
+        for (limit, available, expected) in [
+            ("max", "MemAvailable:    9000 kB", false),
+            ("1024000", "MemAvailable:    9000 kB", false),
+            ("409600", "MemAvailable:    9000 kB", true),
+            ("max", "MemAvailable:     100 kB", true),
+        ] {
+            let files = [
+                ("/proc/self/status", "Name:\thighlander\nVmRSS:\t     300 kB\n"),
+                ("/proc/self/cgroup", "0::/\n"),
+                ("/sys/fs/cgroup/memory.max", limit),
+                ("/proc/meminfo", available),
+            ];
+            let read = |path: &str| Some(files.iter().find(|it| it.0 == path)?.1.into());
+            assert_eq!(has_most_memory(read), expected, "{limit}, {available}");
+        }
     }
 
     #[test]

@@ -3,18 +3,19 @@
 //! A panic ends the process, and the next one reads the same files. Without a count, one record
 //! that triggers a bug would keep the proxy down for good.
 //!
-//! A process that runs out of memory is killed without notice. So a start counts as failed *before*
-//! it reads, and takes that back once the ledgers have the records, or when it is asked to stop.
-//! From then on only a panic counts, until the recovered requests have had time to be sent. Counting
-//! every death in that time was rejected: three `kill -9` in a row would lose acknowledged samples.
+//! A kill says nothing about the files, so it does not count: a few `kill -9` in a row must not
+//! lose acknowledged samples. But a process that runs out of memory is killed in the same way, and
+//! without notice. So a thread watches the memory while the files are read. Once it is nearly used
+//! up, the start counts as failed in advance, and takes that back when the ledgers have the records.
 //!
 //! The count is the length of the file `failed-starts`. One system call changes a length, also on a
 //! full disk. Earlier releases ignore that file, and the folder `set-aside`.
 //!
 //! # Limits
 //!
-//! A start fails on the files only if it dies while reading them, or panics within
-//! `--health-expiry-max` plus `--hold-window`.
+//! A start fails on the files only if it dies short of memory while reading them, or panics within
+//! `--health-expiry-max` plus `--hold-window`. Memory that other processes take from the same
+//! control group is not seen.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -27,9 +28,12 @@ use crate::base::limits::FAILED_STARTS_MAX;
 use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::loss_list::{Loss, LossCause};
 use crate::runtime::log::{Log, local_time};
+use crate::runtime::process::is_short_of_memory;
 use crate::server::set_aside::{self, ASIDE_FOLDER, JournalFile, journal_files};
 
 const COUNT_FILE: &str = "failed-starts";
+/// Reading takes about 10 MB more in this time, which is less than a quarter of any usable limit.
+const MEMORY_CHECKED_EVERY: Millis = Millis(5);
 
 /// Records in `--hold-dir` whether this process fails on the files of an earlier one.
 #[derive(Debug, Default)]
@@ -39,6 +43,7 @@ pub struct StartWatch(Mutex<WatchState>);
 struct WatchState {
     /// `None` unless a failure of this process could be due to the files.
     count: Option<CountFile>,
+    is_reading: bool,
     is_stop_requested: bool,
 }
 
@@ -50,7 +55,7 @@ struct CountFile {
     failed_before: u64,
 }
 
-/// While this guard lives, any death of the process counts as a failed start. Returning an error
+/// While this guard lives, a death for lack of memory counts as a failed start. Returning an error
 /// drops the guard, and so does not count.
 pub(super) struct RecoveryGuard {
     watch: Arc<StartWatch>,
@@ -64,20 +69,17 @@ impl StartWatch {
         self.state().count.iter().for_each(CountFile::count_this_start);
     }
 
-    /// Takes back the count for this start: a supervisor may kill a process that reads on after
-    /// SIGTERM.
+    /// Ends the wait for a directory that another process has locked.
     pub fn on_stop_requested(&self) {
-        let mut state = self.state();
-        state.is_stop_requested = true;
-        state.count.iter().for_each(CountFile::restore);
+        self.state().is_stop_requested = true;
     }
 
     pub(super) fn is_stop_requested(&self) -> bool {
         self.state().is_stop_requested
     }
 
-    /// Sets the journal files aside if too many starts have failed on them. Otherwise counts this
-    /// start. The caller must have locked `dir`.
+    /// Sets the journal files aside if too many starts have failed on them. Otherwise watches
+    /// this start. The caller must have locked `dir`.
     pub(super) fn begin_recovery(
         self: &Arc<Self>,
         dir: &Path,
@@ -115,12 +117,23 @@ impl StartWatch {
             guard.loss = Some(loss);
         } else {
             let mut state = self.state();
-            if !state.is_stop_requested {
-                count.count_this_start();
-            }
-            state.count = Some(count);
+            (state.count, state.is_reading) = (Some(count), true);
+            drop(state);
+            let watch = self.clone();
+            thread::Builder::new().name("start memory".into()).spawn(move || {
+                while watch.state().is_reading && !is_short_of_memory() {
+                    thread::sleep(MEMORY_CHECKED_EVERY.into());
+                }
+                watch.on_short_of_memory();
+            })?;
         }
         Ok(guard)
+    }
+
+    /// Counts this start as failed in advance, if it is still reading.
+    fn on_short_of_memory(&self) {
+        let state = self.state();
+        state.count.iter().filter(|_| state.is_reading).for_each(CountFile::count_this_start);
     }
 
     /// Forgets the failed starts: this process has survived the files.
@@ -150,7 +163,9 @@ impl RecoveryGuard {
 
 impl Drop for RecoveryGuard {
     fn drop(&mut self) {
-        self.watch.state().count.iter().for_each(CountFile::restore);
+        let mut state = self.watch.state();
+        state.is_reading = false;
+        state.count.iter().for_each(CountFile::restore);
     }
 }
 
@@ -185,4 +200,33 @@ fn loss_of(files: &[JournalFile], hold_window: Millis, now: UnixMillis) -> Loss 
          {ASIDE_FOLDER}, with any samples that were held"
     );
     Loss::new(LossCause::Dropped, message, now).between(oldest.before(hold_window).0, newest.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::runtime::log::{Format, Level};
+
+    fn begin(dir: &Path) -> RecoveryGuard {
+        let log = Log::start(Level::Error, Format::Text).expect("a log thread");
+        let times = (Millis(1_000), UnixMillis(1 << 50));
+        Arc::<StartWatch>::default().begin_recovery(dir, times, &log).expect("the disk works")
+    }
+
+    #[test]
+    fn a_start_counts_as_failed_only_while_it_reads_short_of_memory() {
+        let folder = tempfile::tempdir().expect("a new folder");
+        fs::write(folder.path().join("000000000001.hold"), "").expect("it is ours");
+        let count = || fs::metadata(folder.path().join(COUNT_FILE)).expect("it is made").len();
+        let guard = begin(folder.path());
+        let watch = guard.watch.clone();
+        assert_eq!(count(), 0);
+        watch.on_short_of_memory();
+        assert_eq!(count(), 1);
+        drop(guard);
+        watch.on_short_of_memory();
+        assert_eq!(count(), 0);
+    }
 }

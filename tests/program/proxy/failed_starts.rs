@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use highlander::incidents::loss_list::LossCause;
-use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::process::Program;
@@ -137,24 +136,14 @@ fn one_panic_loses_nothing_and_is_forgotten_once_a_process_has_survived() {
 }
 
 #[test]
-fn two_deaths_in_the_middle_of_the_reading_count_as_running_out_of_memory_would() {
-    let scene = Scene::new();
-    (0..2).for_each(|_| drop(scene.run_stuck()));
-    scene.run("", &[]).line_with("2 starts have failed on its files");
-}
-
-#[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
-fn a_kill_after_the_reading_or_after_sigterm_is_no_failed_start() {
+fn a_kill_during_or_after_the_reading_is_no_failed_start() {
     let scene = Scene::new();
     for _ in 0..3 {
         scene.run("", &[]).line_with("cores: 1");
     }
-    for _ in 0..3 {
-        let program = scene.run_stuck();
-        program.signal(Signal::TERM);
-        until("the start is not counted", || scene.failed_starts() == 0);
-    }
+    (0..3).for_each(|_| drop(scene.run_stuck()));
+    assert_eq!(scene.failed_starts(), 0);
     scene.assert_held_requests_are_sent();
 }
 
