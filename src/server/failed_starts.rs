@@ -29,6 +29,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::loss_list::{Loss, LossCause};
 use crate::runtime::log::{Log, local_time};
 use crate::runtime::process::is_short_of_memory;
+use crate::server::saved_files;
 use crate::server::set_aside::{self, ASIDE_FOLDER, JournalFile, journal_files};
 
 const COUNT_FILE: &str = "failed-starts";
@@ -101,6 +102,10 @@ impl StartWatch {
             count.set(0);
         } else if count.failed_before >= FAILED_STARTS_MAX {
             let loss = loss_of(&files, hold_window, now);
+            // A full disk must not keep the proxy down. The list's thread tries again.
+            if let Err(error) = saved_files::add_losses(dir, std::slice::from_ref(&loss), log) {
+                log.warn(&error.to_string());
+            }
             set_aside::move_files(dir, &files, log).map_err(|error| {
                 io::Error::other(format!("files can't be moved to {ASIDE_FOLDER}: {error}"))
             })?;
@@ -228,5 +233,22 @@ mod tests {
         drop(guard);
         watch.on_short_of_memory();
         assert_eq!(count(), 0);
+    }
+
+    #[test]
+    fn the_loss_is_on_disk_before_the_files_are_moved_and_only_once() {
+        let folder = tempfile::tempdir().expect("a new folder");
+        let path = |name| folder.path().join(name);
+        // A file in the place of the folder ends each attempt just before the move.
+        for (name, text) in [("000000000001.hold", ""), (COUNT_FILE, "12"), (ASIDE_FOLDER, "")] {
+            fs::write(path(name), text).expect("it is ours");
+        }
+        let log = Log::start(Level::Error, Format::Text).expect("a log thread");
+        for now in [1 << 50, 1 << 51] {
+            let (watch, times) = (Arc::<StartWatch>::default(), (Millis(1_000), UnixMillis(now)));
+            assert!(watch.begin_recovery(folder.path(), times, &log).is_err());
+            let listed = fs::read_to_string(path(saved_files::LOSSES_FILE)).expect("it is saved");
+            assert_eq!(listed.matches("the start failed repeatedly").count(), 1);
+        }
     }
 }

@@ -31,7 +31,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::log::local_time;
 use crate::server::own_hold_dir::{OwnHoldDir, StateHome, owner_of};
 use crate::server::running_hold_dir::{RunningHoldDir, describe_error, settings_of};
-use crate::server::saved_files::GROUPS_FILE;
+use crate::server::saved_files::{self, GROUPS_FILE};
 use crate::server::set_aside::{self, ASIDE_FOLDER, JournalFile, journal_files};
 
 /// The time between two tries of a step.
@@ -161,15 +161,17 @@ impl Keeper {
                 own.path.join(ASIDE_FOLDER).display()
             );
             let losses = self.losses_of(&self.read(disk.clone())?, &message);
-            match losses.is_empty() {
-                true => files.iter().try_for_each(|it| fs::remove_file(own.path.join(&it.name)))?,
-                false => set_aside::move_files(&own.path, &files, &context.log)?,
+            if losses.is_empty() {
+                files.iter().try_for_each(|it| fs::remove_file(own.path.join(&it.name)))?;
+            } else {
+                // `start_files` loads them into this process's list.
+                saved_files::add_losses(&own.path, &losses, &context.log)?;
+                set_aside::move_files(&own.path, &files, &context.log)?;
             }
             let opened = self.read(disk)?;
             // This process knows its senders better by now.
             let _ = fs::remove_file(own.path.join(GROUPS_FILE));
             self.dir.start_files(&own.path, context, self.clock)?;
-            losses.into_iter().for_each(|it| context.losses.add(it));
             own.adopt(&self.config);
             own.note_changes(&self.owner, None, self.clock.unix_now());
             self.dir.start_writer(opened.dir, Some(own.clone()), self.clock)
@@ -192,14 +194,18 @@ impl Keeper {
             } else if opened.held > 0 {
                 let note = left_behind(&other.path, opened.held);
                 context.log.warn(&note);
-                if is_left && other.take_unlisted() {
+                if is_left && other.is_unlisted() {
                     let message = format!(
                         "these buffered samples were left in {}. Their replicas may have delivered the same scrapes",
                         other.path.display()
                     );
                     self.losses_of(&opened, &message)
                         .into_iter()
+                        .filter(|it| !context.losses.covers(it, Millis(0)))
                         .for_each(|it| context.losses.add(it));
+                    if self.dir.save_losses() {
+                        other.set_listed();
+                    }
                 }
                 self.notes.push(note);
             }
@@ -275,6 +281,8 @@ impl Keeper {
         for shared in self.ledgers.all().values() {
             shared.ledger.lock_blocking().give_up_unclaimed(&message, self.clock.unix_now());
         }
+        // Only the ledgers can count these losses, so the list is saved just after they let go.
+        self.dir.save_losses();
     }
 
     /// Reads a directory's held requests, without registering their sources in this process.

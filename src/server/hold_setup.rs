@@ -107,7 +107,11 @@ impl HoldSetup {
                 Loss::new(LossCause::Dropped, DROPPED_MESSAGE.into(), clock.unix_now())
                     .between(from.0, to.0)
             });
-            guard.loss.take().into_iter().chain(dropped).for_each(|it| losses.add_uncounted(it));
+            for loss in guard.loss.take().into_iter().chain(dropped) {
+                losses.add_uncounted(loss);
+                // The writer may delete a damaged file as soon as it starts.
+                running.save_losses();
+            }
             let mut reader = ledgers.context.body_reader(config.decoded_bytes_max);
             let times = || opened.records.iter().map(|it| it.3);
             // The clock may have been set back.

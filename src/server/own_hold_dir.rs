@@ -170,12 +170,15 @@ impl OwnHoldDir {
         self.path.join(LEFT_BEHIND_FILE).exists()
     }
 
-    /// Returns true only once for a directory that is left behind.
-    pub fn take_unlisted(&self) -> bool {
+    /// Returns whether the directory is left behind, and no process has listed its held requests.
+    pub fn is_unlisted(&self) -> bool {
+        fs::metadata(self.path.join(LEFT_BEHIND_FILE)).is_ok_and(|it| it.len() == 0)
+    }
+
+    pub fn set_listed(&self) {
         let file = File::options().write(true).open(self.path.join(LEFT_BEHIND_FILE));
-        file.is_ok_and(|file| {
-            file.metadata().is_ok_and(|it| it.len() == 0) && file.set_len(1).is_ok()
-        })
+        // The next start finds the loss in its list, and tries again.
+        let _ = file.and_then(|it| it.set_len(1));
     }
 
     pub fn is_unused(&self) -> bool {

@@ -15,7 +15,7 @@ use crate::ledger::io::context::LedgerContext;
 use crate::queue::io::disk::LockedDir;
 use crate::runtime::clock::Clock;
 use crate::server::own_hold_dir::OwnHoldDir;
-use crate::server::saved_files::{self, FileThread};
+use crate::server::saved_files::SavedFiles;
 
 /// The hold directory of a running process, which may have none yet.
 #[derive(Clone, Default)]
@@ -29,7 +29,7 @@ pub(super) struct RunningHoldDir {
 #[derive(Default)]
 struct Threads {
     writer: Option<WriterThread>,
-    files: Vec<FileThread>,
+    files: Option<SavedFiles>,
     own: Option<OwnHoldDir>,
     is_stopped: bool,
 }
@@ -43,9 +43,15 @@ impl RunningHoldDir {
         clock: Clock,
     ) -> io::Result<()> {
         let saved = (context.losses.clone(), context.values.clone());
-        let files = saved_files::start(path, saved, clock, &context.log)?;
-        self.with_threads(|it| it.files = files);
+        let files = SavedFiles::start(path, saved, clock, &context.log)?;
+        self.with_threads(|it| it.files = Some(files));
         Ok(())
+    }
+
+    /// Returns whether the list of losses is on disk now. The file's thread logs and retries a failure.
+    pub fn save_losses(&self) -> bool {
+        let file = self.with_threads(|it| it.files.as_ref().map(|it| it.losses.clone()));
+        file.is_some_and(|it| it.save().is_ok())
     }
 
     pub fn start_writer(
@@ -77,8 +83,8 @@ impl RunningHoldDir {
 
     /// Saves the files a last time, and deletes a default directory that holds nothing.
     pub fn stop_files(&self) {
-        let (files, own) = self.with_threads(|it| (std::mem::take(&mut it.files), it.own.take()));
-        files.into_iter().for_each(FileThread::stop);
+        let (files, own) = self.with_threads(|it| (it.files.take(), it.own.take()));
+        files.into_iter().for_each(SavedFiles::stop);
         own.iter().for_each(OwnHoldDir::remove_if_empty);
     }
 

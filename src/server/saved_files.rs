@@ -1,19 +1,21 @@
 //! The files in `--hold-dir` that keep the list of losses and the senders' groups over a restart.
 //!
-//! A thread of its own writes each, so that a disk that hangs holds up nothing else.
+//! A thread of its own writes each, so that a disk that hangs holds up nothing else. Code that is about
+//! to move or delete held samples saves their loss first, so that no kill can erase both.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use serde_json::{Value, json};
 
 use crate::base::limits::STATE_WRITE_DEADLINE;
+use crate::base::time::Millis;
 use crate::incidents::loss_list::{Loss, LossList};
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
@@ -30,40 +32,108 @@ const LOSSES_WRITTEN_EVERY: Duration = Duration::from_secs(2);
 /// The senders' groups hardly change, and copying them takes a lock that requests need.
 const GROUPS_WRITTEN_EVERY: Duration = Duration::from_secs(5);
 
-/// A handle to the thread that saves one file.
-pub struct FileThread {
+/// The threads that save the files.
+pub struct SavedFiles {
+    pub losses: Arc<SavedFile>,
+    threads: Vec<FileThread>,
+}
+
+/// A file that follows a value in memory.
+pub struct SavedFile {
+    path: PathBuf,
+    /// Returns `None` while there is nothing to save.
+    content: Box<dyn Fn() -> Option<String> + Send + Sync>,
+    /// The last content that was written. The lock keeps two threads from writing at once.
+    written: Mutex<String>,
+}
+
+/// A handle to a thread that writes to the disk at an interval.
+struct FileThread {
     stop: Sender<()>,
     ended: Receiver<()>,
 }
 
-/// Loads the files into the list and the values, and starts their threads. An unreadable file
-/// causes a warning, but does not prevent the start.
-pub fn start(
-    dir: &Path,
-    (list, values): (Arc<LossList>, Arc<SharedValues>),
-    clock: Clock,
-    log: &Log,
-) -> io::Result<Vec<FileThread>> {
-    let [of_losses, of_groups] = [LOSSES_FILE, GROUPS_FILE].map(|it| dir.join(it));
-    if let Some(earlier) = read(&of_losses, "earlier losses", parse, log) {
-        list.restore(earlier);
+impl SavedFiles {
+    /// Loads the files into the list and the values, and starts their threads. An unreadable file
+    /// causes a warning, but does not prevent the start.
+    pub fn start(
+        dir: &Path,
+        (list, values): (Arc<LossList>, Arc<SharedValues>),
+        clock: Clock,
+        log: &Log,
+    ) -> io::Result<SavedFiles> {
+        let losses = Arc::new(SavedFile::of_losses(dir, list, log));
+        let groups = SavedFile::of_groups(dir, values, clock, log);
+        let of_thread = losses.clone();
+        let threads = vec![
+            FileThread::start("losses", LOSSES_WRITTEN_EVERY, move || of_thread.save(), log)?,
+            FileThread::start("groups", GROUPS_WRITTEN_EVERY, move || groups.save(), log)?,
+        ];
+        Ok(SavedFiles { losses, threads })
     }
-    if let Some(saved) = read(&of_groups, "the senders' groups", Saved::parse, log) {
-        values.on_destinations(&saved.destinations);
-        *values.all.lock_blocking() = Values::restored(saved, clock.now());
+
+    /// Has the threads write a last time, and waits briefly for them to end.
+    pub fn stop(self) {
+        let deadline = Instant::now() + Duration::from(STATE_WRITE_DEADLINE);
+        let ends = self.threads.into_iter().map(|FileThread { stop, ended }| {
+            drop(stop);
+            ended
+        });
+        for ended in Vec::from_iter(ends) {
+            // The thread sends nothing: the channel closes when it exits.
+            let _ = ended.recv_deadline(deadline);
+        }
     }
-    let losses = move || {
-        Some(list.all()).filter(|it| !it.is_empty() || list.changes() > 0).map(|it| encode(&it))
-    };
-    let groups = move || {
-        let mut saved = values.all.lock_blocking().save(clock.now());
-        saved.destinations = values.destinations.load().all();
-        (!saved.is_empty()).then(|| saved.encode())
-    };
-    Ok(vec![
-        FileThread::start("losses", (of_losses, LOSSES_WRITTEN_EVERY), losses, log.clone())?,
-        FileThread::start("groups", (of_groups, GROUPS_WRITTEN_EVERY), groups, log.clone())?,
-    ])
+}
+
+/// Adds losses to the file of a directory whose [`SavedFiles`] have not started. Skips those that an
+/// interrupted attempt has added.
+pub fn add_losses(dir: &Path, losses: &[Loss], log: &Log) -> io::Result<()> {
+    let list = Arc::<LossList>::default();
+    let file = SavedFile::of_losses(dir, list.clone(), log);
+    for loss in losses.iter().filter(|it| !list.covers(it, Millis(0))) {
+        list.add_uncounted(loss.clone());
+    }
+    file.save()
+}
+
+impl SavedFile {
+    fn of_losses(dir: &Path, list: Arc<LossList>, log: &Log) -> SavedFile {
+        let path = dir.join(LOSSES_FILE);
+        if let Some(earlier) = read(&path, "earlier losses", parse, log) {
+            list.restore(earlier);
+        }
+        let content = move || {
+            Some(list.all()).filter(|it| !it.is_empty() || list.changes() > 0).map(|it| encode(&it))
+        };
+        SavedFile { path, content: Box::new(content), written: Mutex::default() }
+    }
+
+    fn of_groups(dir: &Path, values: Arc<SharedValues>, clock: Clock, log: &Log) -> SavedFile {
+        let path = dir.join(GROUPS_FILE);
+        if let Some(saved) = read(&path, "the senders' groups", Saved::parse, log) {
+            values.on_destinations(&saved.destinations);
+            *values.all.lock_blocking() = Values::restored(saved, clock.now());
+        }
+        let content = move || {
+            let mut saved = values.all.lock_blocking().save(clock.now());
+            saved.destinations = values.destinations.load().all();
+            (!saved.is_empty()).then(|| saved.encode())
+        };
+        SavedFile { path, content: Box::new(content), written: Mutex::default() }
+    }
+
+    /// Writes the file if its content has changed, or somebody has removed it. Waits for the disk.
+    pub fn save(&self) -> io::Result<()> {
+        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(text) = (self.content)().filter(|it| *it != *written || !self.path.exists()) {
+            write(&self.path, &text).map_err(|error| {
+                io::Error::other(format!("{} can't be written: {error}", self.path.display()))
+            })?;
+            *written = text;
+        }
+        Ok(())
+    }
 }
 
 fn read<T>(path: &Path, what: &str, parse: fn(&[u8]) -> Option<T>, log: &Log) -> Option<T> {
@@ -75,50 +145,39 @@ fn read<T>(path: &Path, what: &str, parse: fn(&[u8]) -> Option<T>, log: &Log) ->
 }
 
 impl FileThread {
-    /// Writes the file whenever `content` has changed, or somebody has removed the file.
+    /// Runs `work` once in each `period`, and at the stop. Logs the first of consecutive errors.
     fn start(
         name: &str,
-        (path, period): (PathBuf, Duration),
-        content: impl Fn() -> Option<String> + Send + 'static,
-        log: Log,
+        period: Duration,
+        mut work: impl FnMut() -> io::Result<()> + Send + 'static,
+        log: &Log,
     ) -> io::Result<FileThread> {
-        let ((stop, stopped), (end, ended)) = (bounded(0), bounded(0));
+        let ((stop, stopped), (end, ended), log) = (bounded(0), bounded(0), log.clone());
         thread::Builder::new().name(name.into()).spawn(move || {
             let _end: Sender<()> = end;
-            let (mut written, mut is_failing, mut runs) = (String::new(), false, true);
+            let (mut is_failing, mut runs) = (false, true);
             while runs {
                 runs = stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout);
-                let Some(text) = content().filter(|it| *it != written || !path.exists()) else {
-                    continue;
-                };
-                match write(&path, &text) {
-                    Ok(()) => (written, is_failing) = (text, false),
+                match work() {
+                    Ok(()) => is_failing = false,
                     Err(_) if std::mem::replace(&mut is_failing, true) => {}
-                    Err(error) => {
-                        log.warn(&format!("{} can't be written: {error}", path.display()))
-                    }
+                    Err(error) => log.warn(&error.to_string()),
                 }
             }
         })?;
         Ok(FileThread { stop, ended })
     }
-
-    /// Has the thread write the file a last time, and waits briefly for it to end.
-    pub fn stop(self) {
-        drop(self.stop);
-        // The thread sends nothing: the channel closes when it exits.
-        let _ = self.ended.recv_timeout(STATE_WRITE_DEADLINE.into());
-    }
 }
 
-/// Replaces a file in one step.
+/// Replaces a file in one step, which a power cut does not undo.
 pub fn write(path: &Path, text: &str) -> io::Result<()> {
     let new = path.with_extension("new");
     let mut file =
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
     file.write_all(text.as_bytes())?;
     file.sync_data()?;
-    fs::rename(new, path)
+    fs::rename(new, path)?;
+    path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
 }
 
 fn encode(losses: &[Loss]) -> String {

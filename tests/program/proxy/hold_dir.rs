@@ -220,4 +220,6 @@ fn the_held_requests_of_a_damaged_file_are_a_listed_loss() {
     let damaged =
         losses.iter().find(|it| it.message.contains("was damaged")).expect("it is listed");
     assert!((start..=now_ms()).contains(&damaged.from.0), "{damaged:?}");
+    let saved = fs::read_to_string(folder.path().join("hold/losses.json"));
+    assert!(saved.expect("it is saved before the start ends").contains("was damaged"));
 }

@@ -246,7 +246,10 @@ fn a_directory_that_is_taken_late_is_not_replayed_and_its_held_samples_are_liste
     let running = host.start(&endpoint, "--shutdown-timeout 100ms");
     assert!(host.status().contains("another Highlander process is using it"));
     drop(lock);
-    until("they are listed", || host.status().contains("had to start without its hold directory"));
+    let message = "had to start without its hold directory";
+    until("they are set aside", || own.join("set-aside").exists());
+    assert!(fs::read_to_string(own.join("losses.json")).is_ok_and(|it| it.contains(message)));
+    until("they are listed", || host.status().contains(message));
     stop(running);
     assert_eq!(stored(&endpoint).len() as i64, OF_PROMOTED);
     assert_eq!(fs::read_dir(own.join("set-aside")).expect("it is made").count(), 1);
