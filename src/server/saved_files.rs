@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use crate::base::limits::STATE_WRITE_DEADLINE;
 use crate::base::time::Millis;
 use crate::incidents::loss_list::{Loss, LossList};
+use crate::journal::io::syncer::HoldDirSyncer;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::sender::facts::{Saved, Values};
@@ -31,8 +32,10 @@ const VERSION: u64 = 1;
 const LOSSES_WRITTEN_EVERY: Duration = Duration::from_secs(2);
 /// The senders' groups hardly change, and copying them takes a lock that requests need.
 const GROUPS_WRITTEN_EVERY: Duration = Duration::from_secs(5);
+/// A power cut loses the journal's records of this period. Most senders scrape far less often.
+const JOURNAL_SYNCED_EVERY: Duration = Duration::from_secs(1);
 
-/// The threads that save the files.
+/// The threads that save the files, and the one that flushes the journal.
 pub struct SavedFiles {
     pub losses: Arc<SavedFile>,
     threads: Vec<FileThread>,
@@ -64,10 +67,11 @@ impl SavedFiles {
     ) -> io::Result<SavedFiles> {
         let losses = Arc::new(SavedFile::of_losses(dir, list, log));
         let groups = SavedFile::of_groups(dir, values, clock, log);
-        let of_thread = losses.clone();
+        let (of_thread, mut syncer) = (losses.clone(), HoldDirSyncer::new(dir));
         let threads = vec![
             FileThread::start("losses", LOSSES_WRITTEN_EVERY, move || of_thread.save(), log)?,
             FileThread::start("groups", GROUPS_WRITTEN_EVERY, move || groups.save(), log)?,
+            FileThread::start("hold-dir sync", JOURNAL_SYNCED_EVERY, move || syncer.sync(), log)?,
         ];
         Ok(SavedFiles { losses, threads })
     }

@@ -1,9 +1,10 @@
 //! The segment files in `--hold-dir`: records are appended to the newest, and the oldest is
 //! deleted.
 //!
-//! Nothing is synced, because the page cache outlives the process. All groups share the files, so
-//! one stuck group could keep every file from being deleted. When space runs low, the records that
-//! are still needed are copied to the newest file.
+//! No write waits for the disk: the page cache outlives the process, and the
+//! [`syncer`](super::syncer) flushes it. All groups share the files, so one stuck group could keep
+//! every file from being deleted. When space runs low, the records that are still needed are copied
+//! to the newest file.
 //!
 //! One write takes all records that have gathered, and none waits for more: at real rates they come one by one.
 //! `fallocate` helps only while the directory grows. A mapping would end the process with SIGBUS if the disk fails.

@@ -3,5 +3,6 @@
 pub mod hold_dir;
 pub mod recovery;
 pub mod summaries;
+pub mod syncer;
 pub mod transfer;
 pub mod writer;

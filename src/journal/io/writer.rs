@@ -1,4 +1,4 @@
-//! The thread that does all I/O for `--hold-dir`, so that no event loop waits for a disk.
+//! The thread that writes the journal to `--hold-dir`, so that no event loop waits for a disk.
 //!
 //! Cores push records into one inbox, and the thread writes everything pending in one call. This
 //! keeps records in order, and a disk that needs 200 ms per write still takes thousands a second.

@@ -25,10 +25,18 @@ struct Node {
 impl Node {
     /// Starts the program with one core. Each write to a file takes `delay`.
     fn start(endpoint: &Endpoint, folder: &Folder, delay: &str) -> Node {
+        Node::delaying("pwritev", endpoint, folder, delay)
+    }
+
+    /// Delays each system call of this name, and lists it with its file's path in `calls`.
+    fn delaying(call: &str, endpoint: &Endpoint, folder: &Folder, delay: &str) -> Node {
         let mut strace = Command::new("strace");
         // With -D the program itself is our child, and gets the signals.
-        strace.args(["-D", "-f", "--seccomp-bpf", "-qq", "-o", "/dev/null", "-e", "trace=pwritev"]);
-        strace.args(["-e", &format!("inject=pwritev:delay_enter={delay}")]);
+        strace
+            .args(["-D", "-f", "--seccomp-bpf", "-qq", "-y", "-o"])
+            .arg(folder.path().join("calls"));
+        strace.args(["-e", &format!("trace={call}")]);
+        strace.args(["-e", &format!("inject={call}:delay_enter={delay}")]);
         strace.arg(env!("CARGO_BIN_EXE_highlander"));
         let (admin, hold) = (format!("127.0.0.1:{}", free_port()), folder.path().join("hold"));
         let hold = hold.to_str().expect("it is text");
@@ -135,6 +143,21 @@ fn a_request_that_is_at_the_storage_has_its_record_on_a_quick_disk() {
         in_a_row = if IS_RECORDED.swap(false, Ordering::SeqCst) { in_a_row + 1 } else { 0 };
         in_a_row == 5
     });
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs strace")]
+fn held_requests_are_flushed_to_the_disk_and_nobody_waits_for_that() {
+    let (endpoint, folder, start) = (Endpoint::storage(), Folder::new(), now_ms() - 10_000);
+    let node = Node::delaying("fdatasync", &endpoint, &folder, "120s");
+    let [mut a, mut b] = [(); 2].map(|()| Client::connect(node.address));
+    assert_eq!(a.ask(&of_promoted(start, 0)).status, 204);
+    assert_eq!(b.ask(&of_standby(start, 1)).status, 204);
+    until("the flush has begun", || {
+        std::fs::read_to_string(folder.path().join("calls")).is_ok_and(|it| it.contains(".hold>"))
+    });
+    assert_eq!(b.ask(&of_standby(start, 2)).status, 204);
+    assert_eq!(a.ask(&of_promoted(start, 1)).status, 204);
 }
 
 #[test]
