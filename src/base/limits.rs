@@ -437,6 +437,12 @@ pub const LEASE_RETRY: Millis = Millis(250);
 /// Timeout for a request to one etcd member. It is short enough to renew a lease in time even if
 /// two of three members hang.
 pub const LEASE_REQUEST_TIMEOUT: Millis = Millis(500);
+/// Timeout for a new lease, which waits for the disks of a majority while no lease is at stake. A
+/// later answer would leave no time to renew it.
+pub const LEASE_GRANT_TIMEOUT: Millis = Millis(LEASE_TTL.0 / 2);
+/// Timeout for a login, as in etcdctl. etcd checks the password with bcrypt, which takes a second
+/// at a tenth of a CPU, and goes on with that work after a client has given up.
+pub const LEASE_LOGIN_TIMEOUT: Millis = Millis(5_000);
 /// Time to give back all leases while the process ends.
 pub const LEASE_STOP_MAX: Millis = Millis(1_000);
 /// Longest lease duration that is trusted. etcd may raise a requested duration, but only to a few

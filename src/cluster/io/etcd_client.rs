@@ -1,15 +1,18 @@
 //! Client for one of several etcds, with a login and TLS if configured.
 //!
 //! The member that responded last is tried first. The timeout for each is short enough that all of
-//! three members can be tried before a lease expires.
+//! three members can be tried before a lease expires. A login and a new lease get longer: they are
+//! slow on a sound etcd too, and nothing else can be done without them.
 
 use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::base::limits::{LEASE_ANSWER_BYTES_MAX, LEASE_REQUEST_TIMEOUT};
+use crate::base::limits::{
+    LEASE_ANSWER_BYTES_MAX, LEASE_GRANT_TIMEOUT, LEASE_LOGIN_TIMEOUT, LEASE_REQUEST_TIMEOUT,
+};
 use crate::base::time::Millis;
-use crate::cluster::etcd_api::{EtcdError, EtcdResponse, LOGIN_PATH, login_request};
+use crate::cluster::etcd_api::{EtcdError, EtcdResponse, GRANT_PATH, LOGIN_PATH, login_request};
 use crate::credentials::io::watched::read_again;
 use crate::credentials::secret_source::SecretSource;
 use crate::http_client::{Connection, request_head, tls_to};
@@ -178,7 +181,11 @@ impl EtcdHost {
         body: &[u8],
         session: Option<&EtcdSession>,
     ) -> Result<EtcdResponse, EtcdError> {
-        let timeout = Duration::from(LEASE_REQUEST_TIMEOUT);
+        let timeout = Duration::from(match path {
+            LOGIN_PATH => LEASE_LOGIN_TIMEOUT,
+            GRANT_PATH => LEASE_GRANT_TIMEOUT,
+            _ => LEASE_REQUEST_TIMEOUT,
+        });
         let (deadline, mut headers) =
             (Instant::now() + timeout, vec![("Content-Type", "application/json")]);
         if let Some(EtcdSession::Token(token)) = session {
@@ -196,7 +203,9 @@ impl EtcdHost {
                     .and_then(|it| tls_to(&self.address, it.ca_file, it.certificate).ok());
                 // The old files stay in use while the new ones are incomplete.
                 self.tls = renewed.or(self.tls.take());
-                Connection::open(&self.address, timeout)?.with_tls(self.tls.as_ref())?
+                // A member that is down is passed over quickly, whatever the request.
+                Connection::open(&self.address, LEASE_REQUEST_TIMEOUT.into())?
+                    .with_tls(self.tls.as_ref())?
             }
         };
         let response =

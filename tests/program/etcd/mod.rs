@@ -11,7 +11,8 @@ mod server;
 use std::thread::sleep;
 use std::time::Duration;
 
-use highlander::base::limits::{LEASE_ENTRIES_PER_PAGE, LEASE_TTL};
+use highlander::base::limits::{LEASE_ENTRIES_PER_PAGE, LEASE_REQUEST_TIMEOUT, LEASE_TTL};
+use highlander::cluster::etcd_api::GRANT_PATH;
 use highlander::cluster::etcd_lease::LeaseEvent;
 use highlander::cluster::group_status::GroupKey;
 use highlander::cluster::io::etcd_client::{EtcdClient, EtcdLogin, EtcdTls};
@@ -23,6 +24,8 @@ use rustix::process::Signal;
 use node::{Node, config, never_two};
 use relay::Relay;
 use server::Server;
+
+use crate::support::{Endpoint, until};
 
 const KEY: GroupKey = GroupKey(0xfeed);
 
@@ -245,6 +248,19 @@ fn a_user_logs_in_and_again_when_its_token_is_not_known_any_more() {
     nobody.take_in();
     wrong.take_in();
     assert!(!nobody.knows(KEY) && !wrong.knows(KEY));
+}
+
+#[test]
+fn a_login_and_a_new_lease_may_take_longer_than_a_renewal() {
+    let etcd = Endpoint::start(|_| {
+        // This stands for bcrypt, and for a slow disk.
+        sleep(Duration::from(LEASE_REQUEST_TIMEOUT) + seconds(0.1));
+        b"HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{\"token\":\"t\"}".to_vec()
+    });
+    let mut with_login = config(&[etcd.address.to_string()]);
+    with_login.login = Some(EtcdLogin { user: "lessee".into(), password: "s3cret".into() });
+    let mut client = EtcdClient::new(&with_login, Clock::start()).expect("it has no files");
+    until("both are answered in time", || client.ask(GRANT_PATH, b"{}", &|| true).is_ok());
 }
 
 #[test]

@@ -82,7 +82,7 @@ impl Server {
         let (url, peer_url) = (format!("{scheme}://{host}"), format!("http://127.0.0.1:{peer}"));
         for (flag, value) in [
             ("--data-dir", dir.join("data").display().to_string()),
-            // At the default cost, a login on a busy machine takes longer than a request may.
+            // At the default cost, a login on a busy machine takes longer than a lease lasts.
             ("--bcrypt-cost", "4".into()),
             ("--listen-client-urls", url.clone()),
             ("--advertise-client-urls", url),
