@@ -97,6 +97,8 @@ struct InboundRequest {
     /// The kind of body that the headers announce: a version of remote write, or something else.
     announcement: BodyKind,
     intent: Intent,
+    /// Our own answer is 200, not 204: see [`Intent::expects_ok`].
+    expects_ok: bool,
     /// The request is forwarded without an election, see [`SourceResolver::lets_pass`].
     is_passing: bool,
     /// The request goes to an unknown path with an endpoint's credentials, so a 2xx must not show what is there.
@@ -459,6 +461,7 @@ impl SourceConn {
                     || self.resolver.leaves_labels_to_leader()),
             announcement,
             intent,
+            expects_ok: intent.expects_ok(&head),
             is_passing,
             hides_success: form == HeadForm::Common
                 && config

@@ -138,7 +138,10 @@ impl SourceConn {
         outcome: RequestOutcome,
     ) -> Result<Persistence, RequestError> {
         self.resolver.on_answered(SenderReaction::Done);
-        let text = self.accepted_text(request.version, request.persistence, counts);
+        let text = match request.expects_ok {
+            true => reply::healthy(self.core.date.get(), request.version, request.persistence),
+            false => self.accepted_text(request.version, request.persistence, counts),
+        };
         self.core.on_answer(outcome, request.began);
         self.write(text).await?;
         Ok(request.persistence)

@@ -14,7 +14,7 @@ use crate::proxy::conn::answer::FORWARDED;
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::fan_out::{self, FanOutResult, RetryOwner};
 use crate::runtime::body_budget::BudgetShare;
-use crate::runtime::metrics::Counter;
+use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::conn::EndpointId;
 use crate::upstream::delivery::Delivery;
 use crate::upstream::endpoint::{Ending, Endpoint, Recipient};
@@ -24,7 +24,7 @@ use crate::upstream::exchange::{
 use crate::wire::http::head::{Framing, Persistence};
 use crate::wire::http::redirect::CredentialPolicy;
 use crate::wire::http::reply::Refusal;
-use crate::wire::http::rewrite::{HeadForm, finish_head};
+use crate::wire::http::rewrite::{EndpointPath, HeadForm, finish_head};
 use crate::wire::remote_write::announcement::{BodyKind, Intent};
 use crate::wire::remote_write::encoding::Encoding;
 use crate::wire::remote_write::points::first_timestamp;
@@ -53,6 +53,13 @@ impl SourceConn {
     ) -> Result<Persistence, RequestError> {
         let first =
             request.config.first.filter(|(id, _)| !request.config.endpoints.of(*id).is_trial);
+        // A queue takes no health check, and a storage refuses one at its write path.
+        let keeps_path = |id| {
+            matches!(request.config.endpoints.of(id).route.target.path, EndpointPath::Prefix(_))
+        };
+        if request.expects_ok && !first.is_some_and(|(id, _)| keeps_path(id)) {
+            return self.answer_accepted(request, None, RequestOutcome::Standby).await;
+        }
         let Some((first, _)) = first else {
             return Err(Refusal::RemoteWriteOnly.into());
         };

@@ -349,6 +349,12 @@ pub fn accepted_with_counts(
     [ACCEPTED, date.as_bytes(), counts.as_bytes(), persistence.last_lines(version)].concat()
 }
 
+/// Answer to a health check that the storage does not get.
+pub fn healthy(date: HttpDate, version: Version, persistence: Persistence) -> Vec<u8> {
+    let start = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nDate: ";
+    [&start[..], date.as_bytes(), b"\r\n", persistence.last_lines(version)].concat()
+}
+
 /// Start of the 204 response that acknowledges a request, up to the value of `Date`.
 const ACCEPTED: &[u8] = b"HTTP/1.1 204 No Content\r\nDate: ";
 

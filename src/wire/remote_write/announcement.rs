@@ -126,6 +126,17 @@ impl Intent {
         }
     }
 
+    /// Returns whether a request is a health check that may accept nothing but 200, as Vector's and
+    /// those of some balancers do. InfluxDB's clients want 204 at `/ping`.
+    pub fn expects_ok(self, head: &Head<'_>) -> bool {
+        if self != Intent::Read || !["GET", "HEAD"].contains(&head.method) {
+            return false;
+        }
+        let path = target_path(head.target);
+        !path.ends_with(b"/ping")
+            && !matches!(Purpose::of_other(path), Some(Purpose::Read | Purpose::Administration))
+    }
+
     /// Like [`Intent::of`], for the first bytes of a request whose head may be malformed.
     pub fn of_refused(bytes: &[u8]) -> Intent {
         let mut room = header_room();

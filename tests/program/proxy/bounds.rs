@@ -65,7 +65,7 @@ fn more_groups_or_sources_than_there_may_be_are_refused_and_counted() {
                 proxy.connect().ask(head.as_bytes())
             };
             for number in 0..sources {
-                assert_eq!(ask(format!("highlander_source={number}")).status, 204);
+                assert!(ask(format!("highlander_source={number}")).status < 300);
             }
             let refused = ask("highlander_source=more".into());
             assert_eq!(refused.status, 503);

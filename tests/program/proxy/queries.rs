@@ -81,6 +81,31 @@ fn a_query_gets_a_404_that_says_why_if_the_url_has_the_whole_write_path() {
 }
 
 #[test]
+fn a_health_check_that_the_storage_does_not_get_is_answered_with_200() {
+    let (endpoint, folder) = (answering(), Folder::new());
+    let check = |proxy: &Proxy, line: &str| {
+        proxy.connect().ask(format!("{line} HTTP/1.1\r\nHost: h\r\n\r\n").as_bytes()).status
+    };
+    let beside_a_writer = Proxy::start("epoll", endpoint.address);
+    let mut writer = beside_a_writer.connect();
+    assert_eq!(writer.ask(&push(5, b"data")).status, 204);
+    for (line, status) in [
+        ("GET /-/healthy?highlander_source=b", 200),
+        ("HEAD /?highlander_source=b", 200),
+        ("GET /ping?highlander_source=b", 204),
+        ("GET /api/v1/query?highlander_source=b", 204),
+    ] {
+        assert_eq!(check(&beside_a_writer, line), status, "{line}");
+    }
+    let queue = format!("queue: {{dir: '{}'}}", folder.path().display());
+    for (path, keys) in [("/api/v1/write", &[][..]), ("", &["delivery: queued", &queue])] {
+        let rig = rig_of(&[stanza(&endpoint, path, keys)]);
+        assert_eq!(check(&rig.proxy, "GET /-/healthy"), 200, "{path} {keys:?}");
+    }
+    assert_eq!(endpoint.got().len(), 1);
+}
+
+#[test]
 fn a_query_passes_a_queue_by_and_its_failure_is_no_fault() {
     let folder = Folder::new();
     let queue = format!("queue: {{dir: '{}'}}", folder.path().display());
