@@ -103,7 +103,10 @@ fn one_body(criterion: &mut Criterion) {
         }
         // The hash of the body is the least that a signature can cost.
         time("sha256", &mut |_, [plain, _]| {
-            Some(ring::digest::digest(&ring::digest::SHA256, plain.body()).as_ref()[0].into())
+            Some(
+                aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, plain.body()).as_ref()[0]
+                    .into(),
+            )
         });
         for (name, credential) in credentials() {
             time(name, &mut |_, [plain, _]| {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use highlander::tls::crypto_provider;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{
@@ -77,7 +77,7 @@ pub fn client(certificate: &Path) -> Result<Arc<ClientConfig>, Fault> {
     let shown = CertificateDer::from_pem_file(certificate).during(certificate.display())?;
     let mut roots = RootCertStore::empty();
     roots.add(shown).during(certificate.display())?;
-    let suites = vec![ring::cipher_suite::TLS13_AES_128_GCM_SHA256];
+    let suites = vec![aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256];
     let provider = CryptoProvider { cipher_suites: suites, ..crypto_provider() };
     let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&version::TLS13])
@@ -152,8 +152,8 @@ mod tests {
     #[test]
     fn a_candidate_without_the_suite_of_the_load_is_not_measured() {
         let (aes_256, aes_128) = (
-            ring::cipher_suite::TLS13_AES_256_GCM_SHA384,
-            ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
+            aws_lc_rs::cipher_suite::TLS13_AES_256_GCM_SHA384,
+            aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256,
         );
         shake(&[aes_256, aes_128], HTTP).expect("the second is taken");
         let Fault(why) = shake(&[aes_256], HTTP).expect_err("there is none in common");

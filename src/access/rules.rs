@@ -32,7 +32,7 @@ pub struct AccessRules {
 
 impl AccessRules {
     /// Rules that let everybody in, without TLS.
-    pub fn open_to_all() -> Result<AccessRules, ring::error::Unspecified> {
+    pub fn open_to_all() -> Result<AccessRules, aws_lc_rs::error::Unspecified> {
         let users = Users::new(HashMap::new())?;
         Ok(AccessRules { tls: None, users, requires_identity: false, files: Vec::new() })
     }

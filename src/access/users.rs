@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use aws_lc_rs::{digest, hmac, rand};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bcrypt::HashParts;
-use ring::{digest, hmac, rand};
 
 use crate::base::limits::{WRONG_PASSWORD_REMEMBERED, WRONG_PASSWORDS_MAX};
 
@@ -46,7 +46,7 @@ const UNKNOWN_USER_HASH_TAIL: &str = "QOauhQNbBCuQDKes6eFzPeMqBSjb7Mr5DUmpZ/VcEd
 
 impl Users {
     /// Takes a bcrypt hash for each name. It fails if the system has no random numbers.
-    pub fn new(hashes: HashMap<String, String>) -> Result<Users, ring::error::Unspecified> {
+    pub fn new(hashes: HashMap<String, String>) -> Result<Users, aws_lc_rs::error::Unspecified> {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &rand::SystemRandom::new())?;
         let cost = |hash: &String| hash.parse().map_or(0, |parts: HashParts| parts.get_cost());
         let cost = hashes.values().map(cost).max().unwrap_or(0).max(COST_MIN);
@@ -90,7 +90,7 @@ impl Users {
         let digest = digest::digest(&digest::SHA256, &digest);
         match self.was_right(&name, &digest) {
             true => Ok(Login::User(name)),
-            false => Err(Some(UnverifiedLogin { name, password, digest })),
+            false => Err(Some(UnverifiedLogin { name, password, digest: Box::new(digest) })),
         }
     }
 
@@ -112,7 +112,7 @@ impl Users {
         if self.was_right(&name, &digest) {
             return Some(Login::User(name));
         }
-        let tag = hmac::sign(&self.key, digest.as_ref());
+        let tag = hmac::sign(&self.key, (*digest).as_ref());
         if self.was_wrong(&tag) {
             return None;
         }
@@ -160,7 +160,7 @@ impl Users {
 pub struct UnverifiedLogin {
     name: String,
     password: String,
-    digest: digest::Digest,
+    digest: Box<digest::Digest>,
 }
 
 impl fmt::Debug for UnverifiedLogin {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use ring::{digest, hmac};
+use aws_lc_rs::{digest, hmac};
 
 use crate::base::secret::Secret;
 use crate::base::time::UnixMillis;

@@ -102,7 +102,7 @@ pub fn client_config(files: &ClientTlsFiles) -> Result<ClientConfig, Vec<TlsFile
     };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(files.versions.supported())
-        .expect("ring has ciphers for both versions")
+        .expect("AWS-LC has ciphers for both versions")
         .dangerous()
         .with_custom_certificate_verifier(verifier);
     let mut config = match own {
@@ -160,7 +160,7 @@ pub fn read_certified_key(
     let of_key = |what: &str| vec![TlsFileFault::new(TlsFile::Key, key_pem, &what)];
     let key = provider.key_provider.load_private_key(key);
     let key = key.map_err(|_| {
-        of_key("is no key of a supported kind: RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
+        of_key("is no key of a supported kind: RSA of 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519")
     })?;
     let both = CertifiedKey::new(chain, key);
     let is_match = match both.keys_match() {

@@ -54,11 +54,9 @@ impl ClientTls {
     }
 }
 
-/// Returns the cryptography of all TLS connections. It has no post-quantum key exchange, for which
-/// rustls would need the much larger C library AWS-LC.
+/// Returns the cryptography of all TLS connections.
 pub fn crypto_provider() -> CryptoProvider {
-    #[expect(deprecated, reason = "it lacks post-quantum algorithms")]
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 /// Parses the name that a certificate must be made out to: a DNS name, or an address with or

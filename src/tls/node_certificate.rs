@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::digest;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
-use ring::digest;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{
@@ -54,7 +54,7 @@ impl NodeCertificate {
     pub fn client(self: &Arc<NodeCertificate>) -> ClientTls {
         let mut config = ClientConfig::builder_with_provider(self.provider.clone())
             .with_safe_default_protocol_versions()
-            .expect("ring has ciphers for both versions")
+            .expect("AWS-LC has ciphers for both versions")
             .dangerous()
             .with_custom_certificate_verifier(self.clone())
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(

@@ -95,7 +95,7 @@ pub fn server_tls(
     };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(files.versions.supported())
-        .expect("ring has ciphers for both versions")
+        .expect("AWS-LC has ciphers for both versions")
         .with_client_cert_verifier(verifier.clone())
         .with_cert_resolver(certificates);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];

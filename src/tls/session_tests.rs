@@ -18,7 +18,7 @@ fn configs(version: &'static SupportedProtocolVersion) -> (Arc<ClientConfig>, Ar
     let chain = vec![made.cert.der().clone()];
     let server = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[version])
-        .expect("a version of ring")
+        .expect("a version of AWS-LC")
         .with_no_client_auth();
     let mut server = server.with_single_cert(chain.clone(), key).expect("they belong together");
     server.session_storage = ServerSessionMemoryCache::new(8);

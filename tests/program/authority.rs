@@ -10,7 +10,7 @@ use highlander::tls::crypto_provider;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
 };
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{HandshakeKind, RootCertStore, ServerConfig, ServerConnection, StreamOwned};
@@ -34,12 +34,16 @@ pub type Stream = StreamOwned<ServerConnection, TcpStream>;
 
 impl Authority {
     pub fn new() -> Authority {
+        Authority::signing_with(&rcgen::PKCS_ECDSA_P256_SHA256)
+    }
+
+    pub fn signing_with(algorithm: &'static rcgen::SignatureAlgorithm) -> Authority {
         static NUMBER: AtomicUsize = AtomicUsize::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, format!("authority {number}"));
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(algorithm).expect("a key");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("a certificate");
         let authority = Authority { issuer, dir: Folder::new() };
         authority.file("ca.pem", &authority.issuer.pem());
@@ -112,7 +116,7 @@ impl Authority {
 fn finish(config: Result<ServerConfig, rustls::Error>) -> Arc<ServerConfig> {
     let mut config = config.expect("certificate and key belong together");
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    config.ticketer = ring::Ticketer::new().expect("random numbers");
+    config.ticketer = aws_lc_rs::Ticketer::new().expect("random numbers");
     Arc::new(config)
 }
 

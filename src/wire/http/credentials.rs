@@ -5,9 +5,9 @@
 
 use std::fmt::{self, Write as _};
 
+use aws_lc_rs::digest;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use ring::digest;
 use twox_hash::XxHash3_64;
 
 use crate::wire::http::head::Head;

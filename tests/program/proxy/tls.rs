@@ -44,6 +44,14 @@ fn requests_go_out_and_answers_come_back_over_tls() {
 }
 
 #[test]
+fn an_authority_may_have_its_key_on_p_521() {
+    let authority = Authority::signing_with(&rcgen::PKCS_ECDSA_P521_SHA512);
+    let secure = Secure::start(authority.server(&authority.sign("127.0.0.1")), taken);
+    let proxy = secure.proxy_with("epoll", &authority, |_| {});
+    assert_eq!(proxy.connect().ask(&push(1, b"data")).status, 204);
+}
+
+#[test]
 fn answers_of_every_framing_come_back_over_tls() {
     on_each_driver(|driver| {
         let authority = Authority::new();
