@@ -51,10 +51,12 @@ use crate::proxy::acceptor::{self, Acceptor};
 use crate::proxy::silence_watch::expect_silent_groups;
 use crate::proxy::ticker::{self, Ticker};
 use crate::proxy::worker::{self, Worker, WorkerSettings};
+use crate::runtime::body_budget::LargeBodyBudget;
 use crate::runtime::clock::Clock;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::Counters;
+use crate::runtime::process::memory_limit;
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::remote_write::series::SeriesHasher;
 
@@ -158,7 +160,7 @@ pub fn start_with(
     let (hold_dir, hold_keeper) = hold_setup.resume(start, &ledgers).map_err(StartError::Thread)?;
     expect_earlier_groups(&state, &ledgers.context, clock);
     let relaying = cluster.as_ref().map(|cluster| Arc::new(cluster.relaying(nodes_tls)));
-    let shared = SharedCoreSettings { budget: Default::default(), relaying };
+    let shared = SharedCoreSettings { budget: LargeBodyBudget::new(memory_limit()), relaying };
     let registry = EndpointRegistry::default().updated(&config, clock, &log)?;
     queues::await_outage_queues(&outage_queues, &config, clock, &log);
     let opened = queues::open(registry.with_settings(), &outage_queues, &config, &log)?;

@@ -97,10 +97,8 @@ pub const LARGE_READ_CONNECTIONS_MAX: usize = 512;
 /// Idle buffers that a core keeps for the next connection.
 pub const BUFFERS_POOLED_MAX: usize = 256;
 /// Bytes of request bodies beyond [`BUFFER_BYTES`] that all connections of the process may occupy.
-/// Ten thousand connections times the largest body would be 320 GB.
+/// Ten thousand connections times the largest body would be 320 GB. A cgroup's limit lowers it.
 pub const LARGE_BODIES_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Room beyond that for bodies of up to [`BODY_PREALLOCATED_BYTES_MAX`], as a Prometheus sends them.
-pub const USUAL_BODIES_RESERVE_BYTES: usize = 64 * 1024 * 1024;
 /// Connections on their way from the acceptor to one core.
 pub const INBOX_MAX: usize = 1024;
 /// Connections accepted in a row. A flood must not keep the acceptor from being stopped.

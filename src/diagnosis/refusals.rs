@@ -109,7 +109,9 @@ fn remedy(refusal: Refusal, health: Option<EndpointHealth>) -> Option<&'static s
         Refusal::QueueFull => Some("Check the storage, or raise max_size of the queue."),
         Refusal::QueueFailed => Some("Check the queue's disk."),
         Refusal::QueueBusy => Some("Give the queue a faster disk."),
-        Refusal::NoBodyMemory => Some("Lower max_samples_per_send in Prometheus."),
+        Refusal::NoBodyMemory => Some(
+            "Lower max_samples_per_send in Prometheus, or raise Highlander's memory limit if it is under 4 GiB.",
+        ),
         Refusal::TooManyGroups => Some(
             "Raise --max-groups, or keep the highlander_group in each remote_write URL the same across restarts.",
         ),

@@ -156,7 +156,7 @@ struct ReceivedBody {
     separate_buffer: Option<Vec<u8>>,
     /// `separate_buffer` starts with the endpoint's head, so it can become a request without a copy.
     starts_with_head: bool,
-    /// The body's reservation in the memory budget for large bodies.
+    /// The body's reservation in the memory budget for large bodies. It covers `owned` too.
     share: Option<BudgetShare>,
     /// Replica labels that must still be removed from the body. See
     /// [`WriteRequest::with_replica_labels`].
@@ -719,7 +719,7 @@ impl SourceConn {
             Some(bytes) => (0, bytes),
             None => self.body_with_head(body),
         };
-        (body.separate_buffer, body.share) = (None, None);
+        body.separate_buffer = None;
         let mut write = WriteRequest::with_offset(start, bytes, self.endpoint_head.len(), protocol);
         if let Some(labels) = body.replica_labels.take() {
             write = write.with_replica_labels(labels);

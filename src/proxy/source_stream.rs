@@ -585,7 +585,8 @@ impl ReadBuffer {
         let wanted = length.min(have.max(at_once));
         if self.buffer.capacity() - self.start < wanted {
             let mut share = self.share.take();
-            self.reserve_body_budget(wanted, &mut share)?;
+            // The budget no longer covers a refused body, and its connection lingers for seconds.
+            self.reserve_body_budget(wanted, &mut share).inspect_err(|_| self.replace(b""))?;
             self.share = share;
             self.exchange_buffer(front, wanted);
         }
