@@ -810,7 +810,7 @@ impl GroupRegistry {
                 return Ok(group.clone());
             }
             if groups.len() >= self.groups_max.load(Ordering::Relaxed) {
-                if self.make_room(&name.tenant) {
+                if self.make_room() {
                     continue;
                 }
                 if !self.may_use_reserve(&name.tenant) {
@@ -862,7 +862,7 @@ impl GroupRegistry {
         loop {
             let groups = self.groups.load();
             if groups.len() >= self.groups_max.load(Ordering::Relaxed) {
-                if self.make_room(&group.name.tenant) {
+                if self.make_room() {
                     continue;
                 }
                 if !self.may_use_reserve(&group.name.tenant) {

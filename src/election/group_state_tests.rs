@@ -49,6 +49,27 @@ fn groups_and_sources_are_bounded() {
 }
 
 #[test]
+fn any_silent_group_gives_way_to_a_live_one_and_the_largest_tenants_goes_first() {
+    let groups = GroupRegistry::new(1, SOURCES_MAX);
+    groups.set_bounds(3, SOURCES_MAX);
+    let open = |tenant: &str, name| {
+        groups.group(&GroupName { tenant: tenant.as_bytes().into(), ..group_name(name) })
+    };
+    let silent = [("small", "a", 0), ("large", "a", 1)].map(|(tenant, name, since)| {
+        let group = open(tenant, name).expect("there is room");
+        group.set_silence(Some(Silence { since: Millis(since), retention: Retention::Spare }));
+        assert!(!group.close_if_unused(), "a group outlasts its first sweep");
+        group
+    });
+    open("large", "b").expect("there is room");
+    for (name, forgotten) in [("c", [false, true]), ("d", [true, true])] {
+        open("large", name).expect("a silent group gives way");
+        assert_eq!(silent.each_ref().map(|it| it.is_forgotten()), forgotten);
+    }
+    assert_eq!(open("large", "e").err(), Some(RegistryFull::Groups));
+}
+
+#[test]
 fn a_forgotten_source_makes_room_and_comes_back_as_another() {
     let groups = GroupRegistry::new(1, SOURCES_MAX);
     let attach =

@@ -12,7 +12,8 @@
 //! # Eviction
 //!
 //! Silent groups are evicted when the ledgers take half of `--hold-memory`, or four fifths of it
-//! are in use. The largest groups go first, and small ones stay.
+//! are in use. The largest groups go first, and small ones stay. At `--max-groups`, any silent group
+//! gives way to a new one, whichever tenant it belongs to.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -71,12 +72,11 @@ impl GroupRegistry {
         }
     }
 
-    /// Makes room for a tenant's new group or seat, never at the cost of a tenant with fewer groups. Returns false if no
-    /// group can give way.
-    pub(super) fn make_room(&self, tenant: &[u8]) -> bool {
+    /// Evicts a silent group for a new group or seat, from the tenant with the most groups that has one.
+    /// Returns false if no group can give way.
+    pub(super) fn make_room(&self) -> bool {
         let (groups, mut spare) = (self.groups.load(), self.spare_groups());
         let counts = groups_of_tenants(&groups);
-        spare.retain(|it| counts.get(&*it.name.tenant) >= counts.get(tenant));
         spare.sort_by_key(|it| Reverse(counts.get(&*it.name.tenant)));
         spare.iter().any(|group| self.evict(group))
     }
