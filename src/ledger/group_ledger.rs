@@ -28,7 +28,7 @@ mod withholding;
 
 use std::collections::BTreeSet;
 
-use crate::base::limits::{SCRAPE_INTERVAL_MAX, STANDBY_REMEMBERED};
+use crate::base::limits::SCRAPE_INTERVAL_MAX;
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::SourceId;
@@ -56,6 +56,7 @@ use crate::ledger::state::series::{Series, Stamp, Stored};
 use crate::ledger::state::sources::{RankedSource, Slot, Source, Sources, required_watermark};
 use crate::ledger::state::table::{PARTS, SeriesTable};
 use crate::ledger::state::targets::{Scope, Targets};
+use crate::ledger::state::usual_sources::UsualSources;
 pub use crate::upstream::outcome::LimitKind;
 use crate::wire::remote_write::samples::Sample;
 use crate::wire::remote_write::series::SeriesId;
@@ -225,8 +226,7 @@ pub struct GroupLedger {
     keeps_ended_series: bool,
     /// The process is stopping or merging is off, so promoted sources' samples wait for no other.
     is_closing: bool,
-    /// The recent maximum of sources known to the election, and when it was last reached.
-    recent_peak_sources: (usize, Millis),
+    usual_sources: UsualSources,
     /// The time on the wall clock, as of the last tick.
     present: i64,
     /// When this process last became the leader.
@@ -301,7 +301,7 @@ impl GroupLedger {
             decisions: Decisions::default(),
             keeps_ended_series: true,
             is_closing: false,
-            recent_peak_sources: (0, Millis(0)),
+            usual_sources: UsualSources::default(),
             present: Stamp::TIME_MAX,
             leads_since: Millis(0),
             inherited_until: i64::MIN,
@@ -561,10 +561,7 @@ impl GroupLedger {
         let parts = self.partitions_swept.max(due.saturating_sub(PARTS as u64))..due;
         let parts = parts.map(|part| part as usize % PARTS);
         let has_ended = |minute: u8| minute_of(now).wrapping_sub(minute) > FORGOTTEN_AFTER_MINUTES;
-        let (known, (most, seen)) = (self.sources.known().count(), self.recent_peak_sources);
-        if known >= most || now.since(seen) >= STANDBY_REMEMBERED {
-            self.recent_peak_sources = (known, now);
-        }
+        self.usual_sources.on_tick(&mut self.sources, now);
         let needed = self.stored_times_needed();
         let kept = MINUTE.times(FORGOTTEN_AFTER_MINUTES.into());
         self.gaps.forget_while(|noted, end| {
@@ -621,8 +618,7 @@ impl GroupLedger {
     /// Returns whether an absent source may return with a backlog, and there is enough memory to
     /// keep ended series for it.
     pub fn expects_source_backlog(&self) -> bool {
-        let (most, _) = self.recent_peak_sources;
-        most > 1 && self.sources.live().count() < most && self.keeps_ended_series
+        self.keeps_ended_series && self.usual_sources.is_any_missing(&self.sources)
     }
 
     /// Returns a request whose samples are all settled, so that its body can be freed.

@@ -14,6 +14,7 @@ use crate::ledger::state::sources::RankedSource;
 use crate::wire::remote_write::samples::{Kind, Role, RoughValue, Sample, TargetId};
 use crate::wire::remote_write::series::SeriesId;
 
+mod churn;
 mod flow;
 mod limits;
 mod young_targets;

@@ -65,6 +65,7 @@
 //! | What is known of a series, and how is it found? | [`state::series`], [`state::table`] |
 //! | What is the interval of a series? | [`state::intervals`] |
 //! | How far has a source progressed? | [`state::sources`], [`state::progress`], [`state::clocks`] |
+//! | Are ended series kept for a source that is away? | [`state::usual_sources`] |
 //! | Where are samples held? | [`state::held`], [`state::link`] |
 //! | What follows a 5xx or a 429? | `group_ledger/failures.rs`, `group_ledger/rate_limit.rs`, [`state::retries`] |
 //! | When is a request refused with 503? | `group_ledger/admission.rs`, [`io::memory`] |

@@ -1,7 +1,7 @@
 //! Exports the series table and held samples to another node, and imports another node's.
 //!
 //! ```text
-//! chunk: hash probe 16 | is last 1 | tracked since 16 | most sources 2 | age of that 8 | entries
+//! chunk: hash probe 16 | is last 1 | tracked since 16 | usual sources 2 | age of that 8 | entries
 //! entry: identity 16 | see `Series::export`
 //! ```
 //!
@@ -61,8 +61,8 @@ impl GroupLedger {
         chunk.put_u8(u8::from(is_last));
         chunk.put_i64(self.tracked_since.time);
         chunk.put_i64(self.tracked_since.gapless_until);
-        chunk.put_u16(self.recent_peak_sources.0 as u16);
-        chunk.put_u64(now.since(self.recent_peak_sources.1).0);
+        chunk.put_u16(self.usual_sources.count as u16);
+        chunk.put_u64(now.since(self.usual_sources.seen_at).0);
         let halves = export.series_id_upper_halves[from..export.exported].iter();
         for (half, series) in halves.zip(self.table.entries_from(from)).filter(|it| *it.0 != FREE) {
             chunk.put_u64(*half);
@@ -88,8 +88,7 @@ impl GroupLedger {
             time: head.get_i64().max(TrackedSince::ALWAYS.time).min(self.present),
             gapless_until: head.get_i64(),
         };
-        let recent_peak_sources = (usize::from(head.get_u16()), now.since(Millis(head.get_u64())));
-        self.recent_peak_sources = self.recent_peak_sources.max(recent_peak_sources);
+        self.usual_sources.merge(usize::from(head.get_u16()), now.since(Millis(head.get_u64())));
         let unknown = self.sources.unknown();
         let slots =
             sources.iter().filter_map(|(there, id)| Some((*there, self.sources.slot_of(*id)?)));

@@ -23,3 +23,4 @@ pub mod series;
 pub mod sources;
 pub mod table;
 pub mod targets;
+pub mod usual_sources;

@@ -90,6 +90,8 @@ pub struct Source {
     /// 0 is the best. `usize::MAX`: the election has forgotten the source.
     pub rank: usize,
     pub is_live: bool,
+    /// The first tick at which it was live.
+    pub joined_at: Option<Millis>,
     /// The other live sources in the same seat, best first.
     pub replicas: Vec<Slot>,
     /// The sources that have at some time been found to send most of this source's series too.
@@ -320,6 +322,7 @@ impl Sources {
             overlap: None,
             rank: 0,
             is_live: false,
+            joined_at: None,
             replicas,
             shares_with,
             oldest: Watermark::NONE,
