@@ -70,8 +70,8 @@ impl GroupSnapshot<'_> {
     /// `None` if no source is promoted or it cannot be lost now.
     pub fn check_silence(&self, expiry: &Expiry) -> Option<(Event, Millis)> {
         let at = self.view.promoted.filter(|_| self.is_lead_certain)?.source;
-        let yields =
-            |it: &Candidate| self.standbys(expiry).any(|older| self.is_relieved_by(it, older));
+        let able = Vec::from_iter(self.standbys(expiry).filter(|it| self.can_relieve(it)));
+        let yields = |it: &Candidate| able.iter().any(|older| it.start.yields_to(older.start));
         // A source whose seat is not known yet may belong to another shard.
         let best = self
             .standbys(expiry)
@@ -127,16 +127,17 @@ impl GroupSnapshot<'_> {
             PinState::Unpinned if has_higher_weight && (is_complete || promoted.lacks_series) => {
                 Some(Cause::Weight)
             }
-            PinState::Unpinned if self.is_relieved_by(promoted, by) => Some(Cause::Restart),
+            PinState::Unpinned if promoted.start.yields_to(by.start) && self.can_relieve(by) => {
+                Some(Cause::Restart)
+            }
             PinState::Unpinned | PinState::Pinned => lags(promoted).then_some(Cause::Lag),
         }
     }
 
-    /// Returns whether a source is warming up, and an older replica has all series and no backlog.
-    fn is_relieved_by(&self, young: &Candidate, older: &Candidate) -> bool {
+    /// Returns whether a replica has all series and no backlog, and so may relieve one that is warming up.
+    fn can_relieve(&self, older: &Candidate) -> bool {
         let current = self.unix_now.before(HOLD_WINDOW.after(older.start.interval));
-        young.start.yields_to(older.start)
-            && older.is_placed
+        older.is_placed
             && !older.lacks_series
             && !older.may_lack_series
             && older.newest_sample >= Some(current)

@@ -18,7 +18,7 @@
 //! held until that is clear: for up to two rounds, and for 10 s behind a ruler that has pushed
 //! first.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use arc_swap::ArcSwap;
 
@@ -40,10 +40,8 @@ impl Seats {
 
     /// Returns the names of the additional seats that have sources, sorted.
     pub fn groups(&self) -> Vec<GroupName> {
-        let mut groups: Vec<GroupName> = self.0.load().values().cloned().collect();
-        groups.sort_unstable();
-        groups.dedup();
-        groups
+        let seats = self.0.load();
+        BTreeSet::from_iter(seats.values()).into_iter().cloned().collect()
     }
 
     pub fn assign(&self, source: SourceName, seat: GroupName) {

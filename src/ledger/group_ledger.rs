@@ -592,13 +592,18 @@ impl GroupLedger {
     }
 
     fn compare_targets(&mut self) {
-        for source in self.sources.all() {
-            let Source { pairing, is_live, ref replicas, .. } = self.sources[source];
-            if is_live && !self.sources.is_promoted(source) {
-                let (pair, coverage_min) = ([source, replicas[0]], self.settings.coverage_min);
-                self.sources[source].pairing =
-                    pairing.compare(self.targets.iter(), &self.sources, pair, coverage_min);
-            }
+        let is_standby = |it: &Slot| !self.sources.is_promoted(*it);
+        let standbys = Vec::from_iter(self.sources.live().filter(is_standby));
+        if standbys.is_empty() {
+            return;
+        }
+        let (by_source, coverage_min) = (self.targets.by_source(), self.settings.coverage_min);
+        for source in standbys {
+            let Source { pairing, ref replicas, .. } = self.sources[source];
+            let pair = [source, replicas[0]];
+            let targets = by_source.of(pair).into_iter().map(|it| self.targets.target(it));
+            self.sources[source].pairing =
+                pairing.compare(targets, &self.sources, pair, coverage_min);
         }
     }
 

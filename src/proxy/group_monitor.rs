@@ -80,11 +80,8 @@ pub struct MovedSources(BTreeMap<SourceId, Box<SourceHistory>>);
 impl GroupMonitor {
     /// Moves the histories of sources that have left this group into `moved`.
     pub fn export_moved(&mut self, group: &GroupState, moved: &mut MovedSources) {
-        let sources = group.sources();
-        let is_there = |id: SourceId| sources.all.iter().any(|source| source.id == id);
-        let gone: Vec<SourceId> =
-            self.histories.keys().copied().filter(|id| !is_there(*id)).collect();
-        moved.0.extend(gone.iter().filter_map(|id| self.histories.remove_entry(id)));
+        let present = BTreeSet::from_iter(group.sources().all.iter().map(|it| it.id));
+        moved.0.extend(self.histories.extract_if(.., |id, _| !present.contains(id)));
     }
 
     /// Adopts from `moved` the histories of sources that have joined this group.
@@ -343,13 +340,9 @@ impl GroupMonitor {
     pub fn publish_lost(&self, group: &GroupState, expiry: &Expiry, now: Millis) {
         let lost =
             self.candidates.iter().filter(|it| self.is_lead_certain && !it.is_live(now, expiry));
-        for Candidate { heard, presence, .. } in lost {
-            let sources = group.sources();
-            sources
-                .all
-                .iter()
-                .filter(|it| it.id == heard.source)
-                .for_each(|it| it.on_lost(presence.last_heard));
+        let lost = BTreeMap::from_iter(lost.map(|it| (it.heard.source, it.presence.last_heard)));
+        for source in &group.sources().all {
+            lost.get(&source.id).into_iter().for_each(|last_heard| source.on_lost(*last_heard));
         }
     }
 

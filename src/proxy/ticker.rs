@@ -77,11 +77,10 @@ impl Monitors {
             seats.entry(seat.bell.group).or_insert_with(new).1.push(seat);
         }
         self.agenda.follow(seats.into_values(), |before, seats| {
-            let mut before = before.unwrap_or_default();
+            let before = before.into_iter().flatten();
+            let mut before = BTreeMap::from_iter(before.map(|it: MonitoredSeat| (it.0.id, it)));
             let monitored = seats.into_iter().map(|seat| {
-                let place = before.iter().position(|(known, _)| known.id == seat.id);
-                place
-                    .map_or_else(|| (seat.clone(), Default::default()), |it| before.swap_remove(it))
+                before.remove(&seat.id).unwrap_or_else(|| (seat.clone(), Default::default()))
             });
             monitored.collect()
         });
@@ -289,7 +288,8 @@ impl Ticker {
             monitor.kept_at = Some(now);
         }
         let are_expected = has_room && monitor.kept_at.is_some_and(|it| now.since(it) < span);
-        let candidates = &monitor.candidates;
+        let candidates =
+            BTreeMap::from_iter(monitor.candidates.iter().map(|it| (it.heard.source, it)));
         let is_over = |candidate: &Candidate, fate| {
             // If the source were forgotten between two scrapes, its push interval could never be
             // learned.
@@ -301,7 +301,7 @@ impl Ticker {
             candidate.silence(now) >= if is_expected { span.max(SENDER_BACKLOG_MAX) } else { span }
         };
         group.forget(|source| {
-            let candidate = candidates.iter().find(|c| c.heard.source == source.id);
+            let candidate = candidates.get(&source.id);
             let is_no_candidate =
                 || source.presence().last_heard == Millis(0) || group.is_bystander(source);
             // `forget` keeps a connected source regardless of this result.

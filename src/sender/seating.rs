@@ -40,7 +40,12 @@ impl Twins {
 
     /// Finds the listed twins among the sources.
     pub fn on_seated(&mut self, all: &[Seated]) {
-        let id = |name: &String| all.iter().find(|it| *it.name == **name).map(|it| it.id);
+        if self.listed.is_empty() {
+            return;
+        }
+        // The best source of a name comes last, and so stays.
+        let ids = BTreeMap::from_iter(all.iter().rev().map(|it| (&*it.name, it.id)));
+        let id = |name: &String| ids.get(name.as_str()).copied();
         self.listed.retain(|([one, other], since)| {
             let Some((one, other)) = id(one).zip(id(other)) else { return true };
             self.pairs.insert([one.min(other), one.max(other)], (TWINS_COUNTS_MIN, *since));
@@ -48,10 +53,18 @@ impl Twins {
         });
     }
 
-    /// Returns the first name among a source's twins.
-    pub fn name_of_twin<'a>(&self, source: &str, all: &'a [Seated]) -> Option<&'a str> {
-        let own = all.iter().find(|it| *it.name == *source)?;
-        all.iter().filter(|it| self.contains([own.id, it.id])).map(|it| &*it.name).min()
+    /// Maps the name of each source that has twins to the first name among them.
+    pub fn names<'a>(&self, all: &'a [Seated]) -> BTreeMap<&'a str, &'a str> {
+        let names = BTreeMap::from_iter(all.iter().map(|it| (it.id, &*it.name)));
+        let mut twins = BTreeMap::new();
+        for pair in self.pairs.keys().filter(|it| self.contains(**it)) {
+            let [Some(one), Some(other)] = pair.map(|it| names.get(&it).copied()) else { continue };
+            for (own, twin) in [(one, other), (other, one)] {
+                let first = twins.entry(own).or_insert(twin);
+                *first = twin.min(*first);
+            }
+        }
+        twins
     }
 
     /// `percent` is the smaller of the two shares that the sources have in common.
@@ -90,15 +103,6 @@ pub struct Seated {
     pub certainty: Option<Certainty>,
 }
 
-/// How a source compares with another of its group.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Likeness {
-    /// The percentage of the smaller one's series that both send, if it has been counted.
-    pub percent: Option<usize>,
-    /// The two have lately been [`Twins`].
-    pub are_twins: bool,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
     Stay,
@@ -107,24 +111,30 @@ pub enum Choice {
 }
 
 /// Chooses the seat of `source` among those of `all` sources. Returns `None` if it needs a new one,
-/// but only guesses or records say so.
+/// but only guesses or records say so. `shared_percent` gives the percentage of the smaller one's series
+/// that it and a promoted source both send, if that has been counted.
 pub fn choose(
     source: &Seated,
     all: &[Seated],
-    likeness: impl Fn(SourceId) -> Likeness,
+    is_twin: impl Fn(SourceId) -> bool,
+    shared_percent: impl Fn(SourceId) -> Option<usize>,
 ) -> Option<Choice> {
     let others = || all.iter().filter(|it| it.id != source.id);
-    let own_twins = || others().filter(|it| it.seat == source.seat && likeness(it.id).are_twins);
+    let own_twins = || others().filter(|it| it.seat == source.seat && is_twin(it.id));
     if own_twins().any(|it| it.is_promoted) {
         return Some(Choice::Stay);
     }
     let has_twin = own_twins().any(|it| it.is_live);
     let alike = others().filter(|it| it.is_promoted).filter_map(|other| {
-        let Likeness { percent, are_twins } = likeness(other.id);
+        let percent = shared_percent(other.id);
         // When two seats merge, a newcomer goes to the other, and otherwise the older seat remains.
         let gives_way = (source.is_placed, other.seat) < (other.is_placed, source.seat);
         let is_alike = match source.is_promoted {
-            true => percent? >= SEAT_MERGE_OVERLAP_PERCENT && gives_way && (are_twins || !has_twin),
+            true => {
+                percent? >= SEAT_MERGE_OVERLAP_PERCENT
+                    && gives_way
+                    && (!has_twin || is_twin(other.id))
+            }
             false => percent? >= REPLICA_OVERLAP_PERCENT_MIN,
         };
         is_alike.then_some((percent, other.seat == source.seat, other.seat))
@@ -159,10 +169,7 @@ mod tests {
     fn choice(percents: [usize; 2], is_twin: bool, certainty: Option<Certainty>) -> Option<Choice> {
         let all =
             [seated(0, 0, true), seated(1, 1, true), Seated { certainty, ..seated(2, 0, false) }];
-        choose(&all[2], &all, |it| Likeness {
-            percent: Some(percents[it.0 as usize]),
-            are_twins: is_twin && it.0 == 0,
-        })
+        choose(&all[2], &all, |it| is_twin && it.0 == 0, |it| Some(percents[it.0 as usize]))
     }
 
     #[test]

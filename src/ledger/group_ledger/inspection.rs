@@ -88,11 +88,19 @@ impl GroupLedger {
 
     /// Returns the delay of each promoted source that has one. Empty on a follower.
     pub fn flows(&self, now: Millis) -> Vec<PromotedFlow> {
+        let mut held_since = BTreeMap::new();
+        for (_, request) in self.held.iter() {
+            let since = held_since.entry(request.source).or_insert(request.arrived);
+            *since = request.arrived.min(*since);
+        }
         let flow = |promoted: Slot| {
-            let own = self.held.iter().filter(|(_, it)| it.source == promoted);
             let refusal = self.sources[promoted].flow.current(now);
             let refusal = refusal.filter(|(why, _)| self.is_hindered(promoted, *why, now));
-            let since = own.map(|(_, it)| it.arrived).chain(refusal.map(|(_, since)| since));
+            let since = held_since
+                .get(&promoted)
+                .copied()
+                .into_iter()
+                .chain(refusal.map(|(_, since)| since));
             let awaited = match refusal {
                 Some((Hindrance::Gap, _)) => self.fillers(promoted),
                 Some((Hindrance::Refused(source), _)) => vec![source],

@@ -66,3 +66,25 @@ fn a_replica_without_a_successor_keeps_the_series_that_end_in_its_absence() {
         assert!(kept[159] >= 120 * TARGETS as usize / 10, "{} series with {lives:?}", kept[159]);
     }
 }
+
+#[test]
+fn each_of_many_new_shards_in_one_seat_is_compared_with_only_a_few_others() {
+    let (mut scene, shards) = (Scene::empty(), 1..=50);
+    let ranked = shards.clone().map(|id| RankedSource {
+        id: SourceId(id),
+        seat: 0,
+        is_live: true,
+        defers_to_preferred: false,
+        sender: Default::default(),
+    });
+    scene.ledger.on_election(&Vec::from_iter(ranked));
+    for round in 0..6 {
+        for id in shards.clone() {
+            let up =
+                Sample { target: TargetId(id), role: Role::Up, ..sample(id.into(), 15 * round) };
+            scene.deliver(SourceId(id), &[up]);
+        }
+    }
+    let counts = scene.ledger.survey().values().map(|it| (it.targets.reached, it.targets.lacking));
+    assert_eq!(Vec::from_iter(counts), [(1, [0, 4, 0, 0]); 50]);
+}

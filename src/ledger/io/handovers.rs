@@ -3,7 +3,7 @@
 //! The ledger needs no special handling for a failover, and nothing here affects its decisions. A
 //! hand-over lasts until no request that was held at its start has anything left to send.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::base::time::{Millis, UnixMillis};
@@ -51,7 +51,8 @@ impl Handovers {
         have_common_series: impl Fn(SourceId, SourceId) -> Option<bool>,
         now: Millis,
     ) {
-        self.seen.retain(|id, _| seats.iter().any(|seat| seat.id == *id));
+        let ids = BTreeSet::from_iter(seats.iter().map(|it| it.id));
+        self.seen.retain(|id, _| ids.contains(id));
         for seat in seats {
             let Some(handover @ Handover { epoch, from, to, .. }) = seat.view().handover else {
                 continue;

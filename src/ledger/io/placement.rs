@@ -20,7 +20,7 @@ use crate::ledger::reports::shared_name::SharedName;
 use crate::ledger::shard_series::ShardSeries;
 use crate::ledger::state::label_watch::LabelWatch;
 use crate::ledger::state::overlap::OverlapCount;
-use crate::sender::seating::{self, Choice, Likeness, Seated, Twins};
+use crate::sender::seating::{self, Choice, Seated, Twins};
 use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::samples::Sample;
 
@@ -201,16 +201,17 @@ impl Placement {
         context: &LedgerContext,
     ) -> Option<()> {
         let id = source.id;
-        let likeness = |other: SourceId| {
+        let shared_percent = |other: SourceId| {
             let series = self.shared_series_percent(id, other);
             // A standby with new labels stays a replica while it scrapes the same targets.
             let is_apart =
                 series < Some(REPLICA_OVERLAP_PERCENT_MIN) && !own.view().is_promoted(id);
             let targets = is_apart.then(|| ledger.common_targets_percent(id, other)).flatten();
-            Likeness { percent: series.max(targets), are_twins: self.twins.contains([id, other]) }
+            series.max(targets)
         };
         let seated: &Seated = ranking.seated.iter().find(|it| it.id == id)?;
-        let (seat, why) = match seating::choose(seated, &ranking.seated, likeness)? {
+        let is_twin = |other| self.twins.contains([id, other]);
+        let (seat, why) = match seating::choose(seated, &ranking.seated, is_twin, shared_percent)? {
             Choice::Stay => return Some(()),
             Choice::Join(seat) => {
                 let seat = context.groups.seats_of(group).into_iter().find(|it| it.id == seat)?;
@@ -222,9 +223,8 @@ impl Placement {
             }
         };
         // In two seats, the rule results of replicas would look like those of shards.
-        let is_twin =
-            |it: &SourceState| self.twins.contains([id, it.id]) && !own.view().is_promoted(it.id);
-        let twins = ranking.sources.iter().filter(|(its, it)| its.id == own.id && is_twin(it));
+        let follows = |it: &SourceState| is_twin(it.id) && !own.view().is_promoted(it.id);
+        let twins = ranking.sources.iter().filter(|(its, it)| its.id == own.id && follows(it));
         let twins = Vec::from_iter(twins.map(|it| &it.1));
         [source]
             .into_iter()
@@ -250,12 +250,15 @@ impl Placement {
         self.shared_names.retain(|id, _| ranking.find(*id).is_some());
         self.replica_local_counters.retain(|_, (_, seen)| now.since(*seen) < OWN_COUNTER_SHOWN_FOR);
         self.warning_last_seen.retain(|_, seen| now.since(*seen) < LOGGED_AGAIN_AFTER);
+        let mut live = BTreeMap::<_, Vec<_>>::new();
+        for (seat, source) in ranking.sources.iter().filter(|(_, it)| ranking.is_live(it.id)) {
+            live.entry(seat.id).or_default().push(source);
+        }
         for seat in seats {
             let promoted = seat.view().promoted.and_then(|it| ranking.find(it.source));
-            let own = ranking.sources.iter().filter(|(it, _)| it.id == seat.id);
             let seat_of = |id| ranking.find(id).map(|(seat, _)| seat.id);
             let mut notes = Vec::from_iter(labels.note(seat.id, seat_of));
-            for (_, source) in own.filter(|(_, it)| ranking.is_live(it.id)) {
+            for source in live.remove(&seat.id).unwrap_or_default() {
                 let (name, before) = (&source.name_without_port, notes.len());
                 let is_twice =
                     self.shared_names.get(&source.id).is_some_and(SharedName::has_two_senders);

@@ -36,6 +36,8 @@ pub struct Ranking {
     pub sources: Vec<(Arc<GroupState>, Arc<SourceState>)>,
     /// The same sources, for the pure decisions about seats.
     pub seated: Vec<Seated>,
+    /// Each source with its index in these three lists, sorted.
+    places: Vec<(SourceId, usize)>,
     /// The number of sources that are expected back, and since when.
     expected: Option<(usize, Millis)>,
     /// The largest number of sources that this process has seen, or another node has reported.
@@ -64,7 +66,9 @@ impl Ranking {
             let own = own.filter(|it| it.heard().payload == Payload::RemoteWrite);
             self.sources.extend(own.map(|source| (seat.clone(), source.clone())));
         }
-        if let Some(source) = pushing.filter(|it| self.find(it.id).is_none()) {
+        if let Some(source) =
+            pushing.filter(|own| self.sources.iter().all(|(_, it)| it.id != own.id))
+        {
             self.sources.push((group.clone(), source.clone()));
         }
         self.sources.sort_by_cached_key(|(seat, source)| {
@@ -73,6 +77,9 @@ impl Ranking {
             let is_pinned = is_promoted && view.pin == PinState::Pinned;
             (!is_promoted, !is_pinned, Reverse(source.heard().weight), source.id)
         });
+        self.places.clear();
+        self.places.extend(self.sources.iter().map(|(_, it)| it.id).zip(0..));
+        self.places.sort_unstable();
         self.seated.clear();
         self.seated.extend(self.sources.iter().map(|(seat, source)| {
             let (id, is_promoted) = (source.id, seat.view().is_promoted(source.id));
@@ -160,16 +167,29 @@ impl Ranking {
     }
 
     pub fn find(&self, source: SourceId) -> Option<&(Arc<GroupState>, Arc<SourceState>)> {
-        self.sources.iter().find(|(_, it)| it.id == source)
+        Some(&self.sources[self.place_of(source)?])
+    }
+
+    fn place_of(&self, source: SourceId) -> Option<usize> {
+        let (id, place) = self.places.get(self.places.partition_point(|it| it.0 < source))?;
+        (*id == source).then_some(*place)
     }
 
     pub fn is_live(&self, source: SourceId) -> bool {
-        self.ranked.iter().any(|it| it.id == source && it.is_live)
+        self.place_of(source).is_some_and(|it| self.ranked[it].is_live)
+    }
+
+    /// Returns whether a source has been placed or moved since the last update.
+    pub fn is_reseated(&self, source: SourceId) -> bool {
+        self.place_of(source).is_some_and(|place| {
+            let (seat, source) = &self.sources[place];
+            !source.is_in_seat(seat.id) || source.is_placed() != self.seated[place].is_placed
+        })
     }
 
     /// Returns whether no live source of its seat is better.
     pub fn is_best(&self, source: SourceId) -> bool {
-        let Some(own) = self.ranked.iter().find(|it| it.id == source) else { return false };
+        let Some(own) = self.place_of(source).map(|it| &self.ranked[it]) else { return false };
         let mut live = self.ranked.iter().filter(|it| it.seat == own.seat && it.is_live);
         live.next().is_none_or(|best| [source, STAND_IN, UNHEARD].contains(&best.id))
     }

@@ -20,7 +20,7 @@
 //! If a shard is removed or returns under new names, and two thirds of its targets have gone meanwhile,
 //! its silence lasts for a day, or until it is retired.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::base::limits::{
@@ -218,7 +218,11 @@ impl SilentSeats {
         seat_name: impl Fn(GroupId) -> Option<String>,
         (now, unix_now): (Millis, UnixMillis),
     ) -> Vec<SilenceEvent> {
-        let live = |name: &str| seated.iter().find(|it| it.is_live && *it.name == *name);
+        let known: HashSet<&str> = seated.iter().map(|it| &*it.name).collect();
+        // The best source of a name comes last, and so stays.
+        let live = seated.iter().rev().filter(|it| it.is_live);
+        let live: HashMap<&str, &Seated> = live.map(|it| (&*it.name, it)).collect();
+        let live = |name: &str| live.get(name).copied();
         let mut lost = Vec::new();
         for (name, scraper) in &mut self.scrapers {
             match live(name) {
@@ -233,6 +237,13 @@ impl SilentSeats {
         for watched in self.watched.values_mut() {
             watched.is_source |= watched.pod.as_deref().is_some_and(|it| live(it).is_some());
         }
+        let mut newest_of_seats = HashMap::new();
+        for (_, scraper) in
+            self.scrapers.iter().filter(|it| !lost.is_empty() && live(it.0).is_some())
+        {
+            let newest = newest_of_seats.entry(scraper.seat.clone()).or_insert(scraper.newest);
+            *newest = scraper.newest.max(*newest);
+        }
         for name in lost {
             let is_gone = |it: &Watched| it.is_source && it.pod.as_deref().and_then(live).is_none();
             self.scrapers.entry(name.clone()).and_modify(|scraper| {
@@ -240,13 +251,9 @@ impl SilentSeats {
             });
             let scraper = &self.scrapers[&name];
             // In an outage a replica repeats its oldest request, and shows its targets only afterwards.
-            let mates = self
-                .scrapers
-                .iter()
-                .filter(|(name, it)| it.seat == scraper.seat && live(name).is_some());
-            let reached = mates.map(|(_, it)| it.newest).max().unwrap_or(unix_now.0);
+            let reached = newest_of_seats.get(&scraper.seat).copied().unwrap_or(unix_now.0);
             // A shard that dies before it has a seat of its own gets one afterwards.
-            let awaits_seat = seated.iter().any(|it| it.name == name);
+            let awaits_seat = known.contains(&*name);
             if scraper.seat.is_none() && !awaits_seat || scraper.is_replaced(&self.watched) {
                 self.scrapers.remove(&name);
             } else if scraper.seat.is_some()
@@ -288,9 +295,9 @@ impl SilentSeats {
         });
         let sampled = || self.scrapers.values().flat_map(|it| &it.targets).map(|it| &it.target);
         if self.watched.len() > 2 * SAMPLED_MAX * (self.scrapers.len() + self.silences.len()) {
-            let kept =
-                Vec::from_iter(sampled().chain(self.silences.iter().flat_map(|it| &it.targets)));
-            self.watched.retain(|target, _| kept.contains(&target));
+            let kept: HashSet<_> =
+                sampled().chain(self.silences.iter().flat_map(|it| &it.targets)).collect();
+            self.watched.retain(|target, _| kept.contains(target));
         }
         events
     }

@@ -12,11 +12,14 @@ use crate::ledger::state::scrapes::{DEFAULT_INTERVAL_MS, GoodScrapeSpan, Scrapes
 use crate::ledger::state::series::{Series, Stamp};
 use crate::ledger::state::sources::{Slot, Sources, required_watermark};
 use crate::ledger::state::table::SeriesTable;
-use crate::ledger::state::targets::{Target, Targets};
+use crate::ledger::state::targets::{Target, Targets, TargetsBySource};
 use crate::wire::remote_write::samples::Kind;
 
 /// The most targets with scrape problems that are listed by name for each source.
 const WORST_MAX: usize = 5;
+/// A source is compared with so many of its replicas, the best ones. Hundreds of new shards share one
+/// seat until their series are counted, and each lacks the targets of all others.
+const REPLICAS_COMPARED_MAX: usize = 4;
 /// Targets with filled scrapes that are listed by name.
 pub const FILLED_NAMED_MAX: usize = 10;
 /// A large table is counted in this many increments, each of at least [`COUNTED_AT_ONCE_MIN`]
@@ -121,9 +124,9 @@ impl Survey {
 
     /// Does the next increment of the survey. Call this once a second.
     pub fn advance(&mut self, table: &SeriesTable, targets: &mut Targets, sources: &Sources) {
-        let live: Vec<Slot> =
-            sources.live().filter(|it| sources[*it].watermark().is_some()).collect();
-        self.sources.retain(|id, _| live.iter().any(|it| sources[*it].id == *id));
+        let is_surveyed = |slot: Slot| sources[slot].is_live && sources[slot].watermark().is_some();
+        let live = Vec::from_iter(sources.all().filter(|it| is_surveyed(*it)));
+        self.sources.retain(|id, _| sources.slot_of(*id).is_some_and(is_surveyed));
         let count = counted_at_once(table);
         let seen =
             table.entries_from(self.counted).take(count).map(|it| self.count(it, sources)).count();
@@ -140,8 +143,9 @@ impl Survey {
         if self.calls_since_survey >= targets.seconds_between_passes() {
             self.calls_since_survey = 0;
             self.filled = count_filled(targets);
+            let by_source = targets.by_source();
             for slot in live {
-                let count = count_targets(targets, sources, slot);
+                let count = count_targets(targets, &by_source, sources, slot);
                 self.sources.entry(sources[slot].id).or_default().targets = count;
             }
         }
@@ -189,9 +193,19 @@ fn count_filled(targets: &mut Targets) -> FilledScrapes {
     filled
 }
 
-fn count_targets(targets: &mut Targets, sources: &Sources, source: Slot) -> TargetCount {
+fn compared_replicas(sources: &Sources, source: Slot) -> impl Iterator<Item = Slot> {
+    sources[source].replicas.iter().copied().take(REPLICAS_COMPARED_MAX)
+}
+
+fn count_targets(
+    targets: &mut Targets,
+    by_source: &TargetsBySource,
+    sources: &Sources,
+    source: Slot,
+) -> TargetCount {
     let mut count = TargetCount::default();
-    for target in targets.iter_mut().filter(|it| it.has_up()) {
+    for scope in by_source.of(compared_replicas(sources, source).chain([source])) {
+        let target = targets.target_mut(scope);
         let mut ups = target.scrapes.iter();
         let odd =
             ups.clone().filter_map(|it| find_target_problem(target, it, sources, source)).min();
@@ -221,9 +235,8 @@ fn find_target_problem(
     source: Slot,
 ) -> Option<ProblemTarget> {
     let (own, log, interval_ms) = (&sources[source], scrapes.log(source), scrapes.interval()?.ms);
-    let replicas = own.replicas.iter();
-    let (healthy_source, other) = replicas
-        .filter_map(|it| Some((*it, good_stretch(scrapes, sources, *it)?)))
+    let (healthy_source, other) = compared_replicas(sources, source)
+        .filter_map(|it| Some((it, good_stretch(scrapes, sources, it)?)))
         .find(|(replica, stretch)| !target.has_new_up_after(*replica, stretch.last))?;
     let last = log.and_then(|it| it.last_stretch()).map(|it| it.last + interval_ms);
     // The first round that the replica has and this source lacks.

@@ -4,6 +4,8 @@
 //! [watermark](crate::ledger::state::progress): once everything that it pushes is much newer than
 //! a round, it will deliver no more samples for that round.
 
+use std::collections::BTreeMap;
+
 use crate::base::time::Millis;
 use crate::election::source::SourceId;
 use crate::ledger::state::absence::Absence;
@@ -235,15 +237,23 @@ pub fn required_watermark(time: i64, interval_ms: i64) -> i64 {
 
 /// All sources of a ledger, indexed by `Slot`.
 #[derive(Debug, Default)]
-pub struct Sources(Vec<Source>);
+pub struct Sources {
+    by_slot: Vec<Source>,
+    slots: BTreeMap<SourceId, Slot>,
+    /// The live sources of each seat that has any, best first.
+    seats: BTreeMap<u32, Vec<Slot>>,
+}
 
 impl Sources {
     /// Updates the ranks from all sources that the election knows, best first. Returns the seats
     /// that are handed over. A lost source that returns to an empty seat replaces nobody.
     pub fn on_election(&mut self, ranked: &[RankedSource], present: i64) -> Vec<u32> {
         let before: Vec<(u32, Slot)> = self.promoted().map(|it| (self[it].seat, it)).collect();
-        let is_known = |source: &Source| ranked.iter().any(|it| it.id == source.id);
-        for source in self.0.iter_mut().filter(|source| !is_known(source)) {
+        let mut is_known = vec![false; self.by_slot.len()];
+        for slot in ranked.iter().filter_map(|it| self.slot_of(it.id)) {
+            is_known[usize::from(slot.0)] = true;
+        }
+        for (source, _) in self.by_slot.iter_mut().zip(is_known).filter(|(_, is_known)| !is_known) {
             (source.rank, source.is_live) = (usize::MAX, false);
         }
         let mut slots = Vec::with_capacity(ranked.len());
@@ -263,14 +273,7 @@ impl Sources {
             }
             slots.push(slot);
         }
-        // A forgotten source has replicas too. Without them it would count as promoted.
-        for source in &mut self.0 {
-            let is_replica = |other: &RankedSource| {
-                other.seat == source.seat && other.is_live && other.id != source.id
-            };
-            let replicas = ranked.iter().zip(&slots).filter(|(other, _)| is_replica(other));
-            source.replicas = replicas.map(|(_, slot)| *slot).collect();
-        }
+        self.list_replicas();
         let mut handed_over = Vec::new();
         for (seat, old) in before {
             if self.promoted_in(seat) != Some(old) {
@@ -290,6 +293,24 @@ impl Sources {
             self[slot].has_replaced_lost &= is_lost;
         }
         handed_over
+    }
+
+    /// Gives each source its replicas. A forgotten source has some too, or it would count as promoted.
+    fn list_replicas(&mut self) {
+        let mut live = Vec::from_iter(self.live());
+        live.sort_by_cached_key(|it| self[*it].rank);
+        self.seats.clear();
+        for slot in live {
+            self.seats.entry(self[slot].seat).or_default().push(slot);
+        }
+        for slot in self.all() {
+            let live = self.seats.get(&self[slot].seat).map_or(&[][..], Vec::as_slice);
+            self[slot].replicas =
+                match live.binary_search_by_key(&self[slot].rank, |it| self[*it].rank) {
+                    Ok(own) => [&live[..own], &live[own + 1..]].concat(),
+                    Err(_) => live.to_vec(),
+                };
+        }
     }
 
     /// Assigns a slot to a new source. Series may still refer to a slot's previous source, so the
@@ -339,28 +360,33 @@ impl Sources {
             replays: 0,
             counts,
         };
-        let is_free =
-            |place: &usize| self.0[*place].rank == usize::MAX && self.0[*place].held_requests == 0;
-        let free = || (0..self.0.len()).filter(is_free);
+        let is_free = |place: &usize| {
+            self.by_slot[*place].rank == usize::MAX && self.by_slot[*place].held_requests == 0
+        };
+        let free = || (0..self.by_slot.len()).filter(is_free);
         let free = free()
-            .min_by_key(|it| self.0[*it].newest)
+            .min_by_key(|it| self.by_slot[*it].newest)
             .filter(|_| free().count() > SLOTS_KEPT_UNUSED);
-        let place = free.unwrap_or(self.0.len());
+        let place = free.unwrap_or(self.by_slot.len());
         assert!(place < SLOTS_MAX, "a group has far fewer sources");
         let is_same_server =
             |it: &Slot| sender.name.is_some() && self[*it].sender.name == sender.name;
         let former = self.all().filter(is_same_server).max_by_key(|it| self[*it].newest);
         let was_replica = |other: &Slot| former.is_some_and(|it| self.have_shared(it, *other));
         let (slot, shares_with) = (Slot(place as u16), self.all().filter(was_replica).collect());
-        for other in &mut self.0 {
+        for other in &mut self.by_slot {
             other.shares_with.retain(|it| *it != slot);
             other.recorded_replica.take_if(|it| *it == slot);
         }
         let source = Source { shares_with, ..source };
         match free {
-            Some(place) => self.0[place] = source,
-            None => self.0.push(source),
+            Some(place) => {
+                self.slots.remove(&self.by_slot[place].id);
+                self.by_slot[place] = source;
+            }
+            None => self.by_slot.push(source),
         }
+        self.slots.insert(id, slot);
         slot
     }
 
@@ -378,7 +404,7 @@ impl Sources {
     /// Returns whether nothing but its series suggests that a source is a replica: it has no `up`,
     /// weight, name or replica label. It may be one of several gateways to which pushes are dealt.
     pub fn is_anonymous(&self, slot: Slot) -> bool {
-        let source = self.0.get(usize::from(slot.0));
+        let source = self.by_slot.get(usize::from(slot.0));
         source.is_some_and(|it| it.sender.is_anonymous && it.scrapes_since.is_none())
     }
 
@@ -391,22 +417,25 @@ impl Sources {
     }
 
     pub fn slot_of(&self, id: SourceId) -> Option<Slot> {
-        self.0.iter().position(|source| source.id == id).map(|place| Slot(place as u16))
+        self.slots.get(&id).copied()
     }
 
     /// Returns a greater number for a worse source, and the greatest for one that is not live.
     pub fn rank_of(&self, slot: Slot) -> usize {
-        self.0.get(usize::from(slot.0)).filter(|it| it.is_live).map_or(usize::MAX, |it| it.rank)
+        self.by_slot
+            .get(usize::from(slot.0))
+            .filter(|it| it.is_live)
+            .map_or(usize::MAX, |it| it.rank)
     }
 
     /// Returns the live and the lost sources, without those that the election has forgotten.
     pub fn known(&self) -> impl Iterator<Item = &Source> {
-        self.0.iter().filter(|source| source.rank != usize::MAX && source.id != UNHEARD)
+        self.by_slot.iter().filter(|source| source.rank != usize::MAX && source.id != UNHEARD)
     }
 
     /// Returns every slot, including unused ones.
     pub fn all(&self) -> impl Iterator<Item = Slot> + use<> {
-        (0..self.0.len() as u16).map(Slot)
+        (0..self.by_slot.len() as u16).map(Slot)
     }
 
     pub fn live(&self) -> impl Iterator<Item = Slot> {
@@ -414,7 +443,7 @@ impl Sources {
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Source> {
-        self.0.iter_mut()
+        self.by_slot.iter_mut()
     }
 
     /// Returns the best live source of each seat.
@@ -423,7 +452,7 @@ impl Sources {
     }
 
     fn promoted_in(&self, seat: u32) -> Option<Slot> {
-        self.promoted().find(|slot| self[*slot].seat == seat)
+        self.seats.get(&seat)?.first().copied()
     }
 
     /// Returns the best live source of the seat in which this one is, or was.
@@ -435,17 +464,17 @@ impl Sources {
     pub fn is_left_alone_since(&self, slot: Slot, time: i64) -> bool {
         let own = &self[slot];
         let was_replica = |it: &Source| it.id != own.id && it.seat == own.seat && it.reached > time;
-        own.replicas.is_empty() && self.0.iter().any(was_replica)
+        own.replicas.is_empty() && self.by_slot.iter().any(was_replica)
     }
 
     /// Returns whether any batch of held samples is in flight.
     pub fn has_replays(&self) -> bool {
-        self.0.iter().any(|it| it.replays > 0)
+        self.by_slot.iter().any(|it| it.replays > 0)
     }
 
     /// Returns whether a batch of held samples is in flight for any source in this source's seat.
     pub fn has_replays_in_seat_of(&self, slot: Slot) -> bool {
-        self.0.iter().any(|it| it.replays > 0 && it.seat == self[slot].seat)
+        self.by_slot.iter().any(|it| it.replays > 0 && it.seat == self[slot].seat)
     }
 
     /// Returns whether a batch of held samples is in flight for another source in this source's seat.
@@ -505,13 +534,13 @@ impl std::ops::Index<Slot> for Sources {
     type Output = Source;
 
     fn index(&self, Slot(place): Slot) -> &Source {
-        &self.0[usize::from(place)]
+        &self.by_slot[usize::from(place)]
     }
 }
 
 impl std::ops::IndexMut<Slot> for Sources {
     fn index_mut(&mut self, Slot(place): Slot) -> &mut Source {
-        &mut self.0[usize::from(place)]
+        &mut self.by_slot[usize::from(place)]
     }
 }
 

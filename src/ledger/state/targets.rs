@@ -110,6 +110,23 @@ pub struct Targets {
     last_timing: Option<(Times, Timing)>,
 }
 
+/// The targets of which each source has sent an `up`, as of [`Targets::by_source`]. In a group of many
+/// shards, a source has few of all targets.
+#[derive(Debug)]
+pub struct TargetsBySource(Vec<Vec<Scope>>);
+
+impl TargetsBySource {
+    /// Returns the targets of any of these sources, each once.
+    pub fn of(&self, sources: impl IntoIterator<Item = Slot>) -> Vec<Scope> {
+        let lists = sources.into_iter().filter_map(|it| self.0.get(usize::from(it.0)));
+        let mut all = Vec::from_iter(lists.flatten().copied());
+        // Each list ascends, and the stable sort only merges such runs.
+        all.sort_by_key(|it| it.0);
+        all.dedup();
+        all
+    }
+}
+
 impl Target {
     pub fn has_up(&self) -> bool {
         self.scrapes.first().is_some_and(|it| it.up != SeriesIndex::NONE)
@@ -202,8 +219,12 @@ impl Targets {
         scope
     }
 
-    fn target(&self, scope: Scope) -> &Target {
+    pub fn target(&self, scope: Scope) -> &Target {
         self.all.get(scope.0 as usize).unwrap_or(&self.no_target)
+    }
+
+    pub fn target_mut(&mut self, scope: Scope) -> &mut Target {
+        self.all.get_mut(scope.0 as usize).unwrap_or(&mut self.no_target)
     }
 
     /// Records a sample of `up`. Its series must already have been updated with it.
@@ -476,6 +497,19 @@ impl Targets {
     /// Returns how seldom periodic work may visit all targets.
     pub fn seconds_between_passes(&self) -> u64 {
         self.all.len().div_ceil(TARGETS_PER_SECOND).max(1) as u64
+    }
+
+    /// Lists each source's targets, in one pass over all.
+    pub fn by_source(&self) -> TargetsBySource {
+        let mut lists = Vec::<Vec<Scope>>::new();
+        for (place, target) in (0..).zip(&self.all).filter(|(_, it)| it.has_up()) {
+            for log in target.scrapes.iter().flat_map(Scrapes::logs) {
+                let source = usize::from(log.source.0);
+                lists.resize_with(lists.len().max(source + 1), Vec::new);
+                lists[source].push(Scope(place));
+            }
+        }
+        TargetsBySource(lists)
     }
 
     /// Returns all targets, including unused entries.

@@ -1,6 +1,8 @@
 //! Lists [silent seats](crate::ledger::reports::silent_seats) as losses, and tells the election and
 //! the next leader of them.
 
+use std::collections::BTreeMap;
+
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::{Certainty, GroupId, GroupName, TargetsFate};
 use crate::ledger::io::context::Moment;
@@ -31,8 +33,8 @@ impl LedgerDriver {
             own.for_each(|((_, seat), retired_at)| watch.retire(&seat, retired_at));
         }
         let has_several = seats.len() > 1 || watch.has_silences();
-        let seat_name =
-            |id: GroupId| Some(seats.iter().find(|it| has_several && it.id == id)?.name.labels().1);
+        let names = BTreeMap::from_iter(seats.iter().map(|it| (it.id, &it.name)));
+        let seat_name = |id: GroupId| Some(names.get(&id).filter(|_| has_several)?.labels().1);
         for event in watch.review(&self.ranking.seated, seat_name, (at.now, at.unix_now)) {
             match event {
                 SilenceEvent::Ended(seat) => {
@@ -124,9 +126,9 @@ impl LedgerDriver {
 
     fn publish_scrapers(&mut self, watch: &SilentSeats, now: UnixMillis) {
         let (mut all, group) = (watch.list(now), self.group.name.labels());
+        let twins = self.placement.twins.names(&self.ranking.seated);
         for scraper in &mut all {
-            let twin = self.placement.twins.name_of_twin(&scraper.source, &self.ranking.seated);
-            scraper.twin = twin.map(String::from);
+            scraper.twin = twins.get(&*scraper.source).copied().map(String::from);
         }
         if all.is_empty() && self.reports.has_listed_no_scrapers {
             return;

@@ -1,5 +1,7 @@
 //! Lists the spans that [no replica has delivered](crate::ledger::reports::undelivered) as losses.
 
+use std::collections::BTreeSet;
+
 use crate::base::limits::{SENDER_BACKLOG_MAX, SENDER_BATCH_WAIT_MAX};
 use crate::base::out_of_order::OutOfOrder;
 use crate::base::time::UnixMillis;
@@ -94,7 +96,8 @@ impl LedgerDriver {
 
     pub(super) fn report_undelivered(&mut self, now: UnixMillis) {
         let seats = self.context.groups.seats_of(&self.group);
-        self.reports.undelivered.retain(|id, _| seats.iter().any(|seat| seat.id == *id));
+        let ids = BTreeSet::from_iter(seats.iter().map(|it| it.id));
+        self.reports.undelivered.retain(|id, _| ids.contains(id));
         for seat in seats {
             for [from, to] in self.poll_undelivered(&seat, now).unwrap_or_default() {
                 self.list_undelivered(seat.name.labels(), [from, to], now);

@@ -40,6 +40,12 @@ const CHECKED_BYTES_MAX: usize = 1 << 20;
 /// A storage that is merely slow answers some request of a group within this time.
 const HANGS_AFTER: Millis = Millis(5_000);
 
+/// Placing a source looks at all others, and the counts of a group's sources may end together. The rest
+/// waits for the next ticks. This many keep up with a thousand sources and the shortest counts.
+const PLACED_PER_TICK_MAX: usize = 20;
+/// A source's first or new seat also ranks all sources again. This many seat 600 new sources within a round of 15 s.
+const RESEATED_PER_TICK_MAX: usize = 4;
+
 impl LedgerDriver {
     /// Called by the group's home core, on each 100 ms tick at which the ledger is due.
     pub fn on_tick(&mut self, counters: &Counters, at: Moment) {
@@ -47,11 +53,19 @@ impl LedgerDriver {
         self.follow_election(None, at);
         self.follow_lead(at);
         self.ledger.on_tick(at.now);
-        while let Some((source, overlap)) = self.ledger.poll_overlap_count(at.now) {
+        let mut reseated = 0;
+        for _ in 0..PLACED_PER_TICK_MAX {
+            let Some((source, overlap)) = self.ledger.poll_overlap_count(at.now) else { break };
             let known = (&self.group, &self.ranking, &self.ledger);
             self.placement.on_overlap_count((source, overlap), known, &self.context, at.now);
             self.on_changed(at.now);
-            self.follow_election(None, at);
+            if self.ranking.is_reseated(source) {
+                self.follow_election(None, at);
+                reseated += 1;
+            }
+            if reseated == RESEATED_PER_TICK_MAX {
+                break;
+            }
         }
         let known = (&self.group, &self.ranking, &self.ledger);
         if self.placement.part_from_ruler(known, &self.context, at.now).is_some() {
