@@ -225,7 +225,9 @@ async fn run(
             core.failed_replays.on_tick_100ms(now);
             core.senders.on_tick_100ms();
             core.date.set(HttpDate::at(core.clock.unix_now()));
-            last_core_tick = now;
+            // Counted from its start, a long tick would be due again in each pass of the event loop,
+            // and a request, which needs many passes, would wait for as many ticks.
+            last_core_tick = core.now();
         }
         // Relaxed: these numbers guard no other data, and their readers tolerate stale values.
         core.handle.load.last_tick.store(now.0, Ordering::Relaxed);
