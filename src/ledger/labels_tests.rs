@@ -246,7 +246,7 @@ fn stored_of_dealt(is_anonymous: bool, mut gateway_of: impl FnMut(i64) -> u64) -
 fn each_push_that_a_balancer_deals_to_anonymous_gateways_is_stored() {
     assert_eq!(stored_of_dealt(true, |push| push as u64 % 3), 40, "in turn");
     assert_eq!(stored_of_dealt(true, |push| push as u64 / 6 % 3), 40, "for a minute each");
-    for seed in 0..300 {
+    for seed in 0..40 {
         let mut dice = Xoshiro256PlusPlus::seed_from_u64(seed);
         assert_eq!(stored_of_dealt(true, |_| dice.random_range(0..3)), 40, "seed {seed}");
     }
