@@ -388,13 +388,24 @@ fn relabel_in_turn(name: &str, [first, second]: [usize; 2]) {
         pass(4 * INTERVAL);
         day.relabel(first);
         pass(ROLLOUT);
+        let reloaded = now();
         day.relabel(second);
         await_that("both replicas have the new label", || {
             let has_label = |it| value_now(day.replica(it), r#"count(up{team="shop"})"#);
             [A, B].map(has_label) == [Some(TARGETS as f64); 2]
         });
-        pass(2 * INTERVAL);
-        day.judge_all(day.replica(A), from);
+        pass(3 * INTERVAL);
+        let settled = now();
+        pass(INTERVAL);
+        // A reload costs a round or two. A standby that has the new labels rightly fills them in.
+        let until = if second == A { reloaded } else { now() };
+        let counts = ["sum by (team) (memory_bytes)", "count(up)"].map(Question::exact).into();
+        let asked = [
+            (questions(), from..until),
+            (bucket_questions(), from..until),
+            (counts, settled..now()),
+        ];
+        day.judge(day.replica(A), &asked);
     });
 }
 
