@@ -712,6 +712,14 @@ impl GroupLedger {
         self.sources.were_replicas(one, other).then(|| count().percent())
     }
 
+    /// See [`CommonTargets::are_only_loopback`].
+    pub fn share_only_loopback(&self, one: SourceId, other: SourceId) -> bool {
+        self.sources.slot_of(one).zip(self.sources.slot_of(other)).is_some_and(|both| {
+            CommonTargets::count(self.targets.iter(), &self.sources, both.into())
+                .are_only_loopback()
+        })
+    }
+
     /// Returns whether a source's targets have lately had other labels than its replica's. Rules and
     /// alerts start afresh under new labels, so the two have different results for a while.
     pub fn is_newly_labelled(&self, source: SourceId) -> bool {

@@ -219,6 +219,26 @@ fn a_loopback_counter_is_filled_in_only_if_both_replicas_read_the_same_one() {
     }
 }
 
+#[test]
+fn two_servers_that_share_only_a_loopback_target_are_no_replicas() {
+    // Each has a loopback target, and the target with this number, or none.
+    for (role, others, expected) in [
+        (Role::LoopbackCounter, [Some(11), Some(12)], true),
+        (Role::LoopbackCounter, [Some(11), Some(11)], false),
+        (Role::LoopbackCounter, [None, Some(12)], false),
+        (Role::Counter, [Some(11), Some(12)], false),
+    ] {
+        let pair = play(|_, source, _, second| {
+            let other = others[usize::from(source == B)].map(|it| of_target(it, value(UP, second)));
+            [Sample { role, ..value(OLD, second) }, value(UP, second)]
+                .into_iter()
+                .chain(other)
+                .collect()
+        });
+        assert_eq!(pair.ledger.share_only_loopback(A, B), expected, "{role:?} {others:?}");
+    }
+}
+
 /// Deals one application's pushes, ten seconds apart, to three gateways. Returns how many are stored.
 fn stored_of_dealt(is_anonymous: bool, mut gateway_of: impl FnMut(i64) -> u64) -> usize {
     let (mut pair, sender) = (Pair::new(), SenderFacts { is_anonymous, ..SenderFacts::default() });

@@ -425,6 +425,9 @@ impl GroupLedger {
                 self.on_up(link, kind);
                 cache.ups += 1;
             }
+            if role == Role::LoopbackCounter {
+                self.targets.set_loopback(scope);
+            }
             if link.place & (overlap_count_every - 1) == 0 {
                 self.count_overlap(series, stamp, overlap_count_every, now);
             }

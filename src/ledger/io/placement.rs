@@ -106,7 +106,7 @@ impl Placement {
     /// Records a source's overlap count, and moves the source to the right seat if this node leads.
     pub fn on_overlap_count(
         &mut self,
-        (id, overlap): (SourceId, OverlapCount<SourceId>),
+        (id, mut overlap): (SourceId, OverlapCount<SourceId>),
         (group, ranking, ledger): (&Arc<GroupState>, &Ranking, &GroupLedger),
         context: &LedgerContext,
         now: Millis,
@@ -117,6 +117,9 @@ impl Placement {
             return;
         }
         self.refused_overlap_counts.remove(&id);
+        let alike = overlap.others_with(REPLICA_OVERLAP_PERCENT_MIN);
+        let strangers = Vec::from_iter(alike.filter(|it| ledger.share_only_loopback(id, *it)));
+        overlap.forget(&strangers);
         source.set_interval(overlap.shortest_interval());
         self.overlap_counts.insert(id, overlap);
         self.twins.on_seated(&ranking.seated);

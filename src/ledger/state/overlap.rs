@@ -77,6 +77,19 @@ impl<S: Copy + Eq> OverlapCount<S> {
         self.common.iter().filter(|it| 2 * it.1 > self.samples).map(|it| it.0).collect()
     }
 
+    /// Takes back what is common with these sources.
+    pub fn forget(&mut self, others: &[S]) {
+        self.common.retain(|(known, _)| !others.contains(known));
+    }
+
+    /// Returns the sources that send at least this percentage of the series too.
+    pub fn others_with(&self, percent: usize) -> impl Iterator<Item = S> {
+        self.common
+            .iter()
+            .filter(move |it| 100 * it.1 >= percent as u64 * self.samples)
+            .map(|it| it.0)
+    }
+
     pub fn shortest_interval(&self) -> Millis {
         Millis(self.intervals_ms[0].unsigned_abs())
     }

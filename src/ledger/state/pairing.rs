@@ -39,6 +39,9 @@ pub struct CommonTargets {
     /// The number of targets of each, and of both.
     counts: [usize; 2],
     shared: usize,
+    /// The shared ones that are at a loopback address, and for each source those that the other lacks.
+    loopback: usize,
+    own: [usize; 2],
     has_common_up: bool,
     /// The promoted source has an `up` that the standby lacks.
     differs: bool,
@@ -61,13 +64,27 @@ impl CommonTargets {
             }
             all.counts = [0, 1].map(|it| all.counts[it] + usize::from(any[it]));
             all.shared += usize::from(any == [true; 2]);
+            all.loopback += usize::from(any == [true; 2] && target.is_loopback);
+            for (side, other) in [promoted, standby].into_iter().enumerate() {
+                let is_lacked = || target.scrapes.iter().all(|it| lacks(it, sources, other));
+                all.own[side] += usize::from(any[side] && !any[1 - side] && is_lacked());
+            }
         }
         all
     }
 
+    /// Returns whether the two share only loopback targets, and each has as many targets of its own. Any
+    /// two servers may scrape themselves as `localhost:9090`, and that can be most of their series.
+    pub fn are_only_loopback(self) -> bool {
+        self.shared > 0
+            && self.loopback == self.shared
+            && self.own.iter().all(|it| *it >= self.shared)
+    }
+
     /// Returns the percentage of the smaller source's targets that both scrape, under any labels.
     pub fn percent(self) -> usize {
-        100 * self.shared / self.counts[0].min(self.counts[1]).max(1)
+        let shared = if self.are_only_loopback() { 0 } else { self.shared };
+        100 * shared / self.counts[0].min(self.counts[1]).max(1)
     }
 }
 
@@ -80,7 +97,7 @@ impl Pairing {
         [standby, promoted]: [Slot; 2],
         coverage_percent_min: usize,
     ) -> Pairing {
-        let CommonTargets { counts, shared, has_common_up, differs } =
+        let CommonTargets { counts, shared, has_common_up, differs, .. } =
             CommonTargets::count(targets, sources, [standby, promoted]);
         let is_pair = shared > 0 && 100 * shared >= coverage_percent_min * counts[0].max(counts[1]);
         let time = sources[standby].reached;

@@ -76,6 +76,8 @@ pub struct Target {
     pub name: Option<Arc<str>>,
     /// The target may appear in a report, so it needs a name.
     pub may_be_reported: bool,
+    /// It has had a counter, and its `instance` is a loopback address.
+    pub is_loopback: bool,
     /// The minute of its last sample, wrapping.
     minute: u8,
 }
@@ -478,6 +480,10 @@ impl Targets {
     /// See [`Target::has_new_up_after`].
     pub fn has_new_up_after(&self, scope: Scope, source: Slot, time: i64) -> bool {
         self.target(scope).has_new_up_after(source, time)
+    }
+
+    pub fn set_loopback(&mut self, scope: Scope) {
+        self.target_mut(scope).is_loopback = true;
     }
 
     /// Returns the `up` series of a target.
