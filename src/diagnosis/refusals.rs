@@ -169,6 +169,7 @@ fn remedy(refusal: Refusal, health: Option<EndpointHealth>) -> Option<&'static s
         | Refusal::EndpointRedirects
         | Refusal::EndpointLacksCredentials
         | Refusal::EndpointDenies
+        | Refusal::EndpointIntercepted
         | Refusal::BodyMalformed
         | Refusal::NotLent
         | Refusal::NotRelabelled

@@ -228,6 +228,8 @@ pub fn settle(
     }
     if delivery.code().is_some_and(|it| to.denies_own_login(request, it)) {
         delivery.outcome = Outcome::Refused(Refusal::EndpointDenies);
+    } else if delivery.is_intercepted() {
+        delivery.outcome = Outcome::Refused(Refusal::EndpointIntercepted);
     }
     if let Outcome::Throttled { .. } = delivery.outcome
         && to.endpoint().retries_rate_limits

@@ -269,8 +269,9 @@ async fn send_to_one(
     let (tried, now) = (redelivery.try_once(to).await, core.now());
     let is_outage =
         |code| to.denies_own_login(request, code) || is_denial_an_outage(core, seat, request, code);
-    let is_denied =
-        tried.as_ref().is_err_and(|it| it.is_denied() && !it.code.is_some_and(is_outage));
+    let is_denied = tried
+        .as_ref()
+        .is_err_and(|it| it.is_denied() && !it.is_intercepted && !it.code.is_some_and(is_outage));
     let denied_for =
         core.failed_replays.change(group, now, |it| it.record_attempt(source, is_denied, now));
     let losses = match tried {

@@ -236,6 +236,11 @@ impl Delivery {
         self.response.as_ref().map(|(conn, answer)| write_answer(conn, answer))
     }
 
+    /// Returns whether something has answered in the storage's place. That is an outage for any sender.
+    pub fn is_intercepted(&self) -> bool {
+        self.answer().is_some_and(|it| it.meaning == Meaning::Intercepted)
+    }
+
     pub fn status(&self) -> Option<WriteStatus> {
         self.answer().map(|it| it.status)
     }

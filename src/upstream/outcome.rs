@@ -178,6 +178,7 @@ impl Outcome {
                         | EndpointRedirects
                         | EndpointLacksCredentials
                         | EndpointDenies
+                        | EndpointIntercepted
                 )
         )
     }

@@ -74,6 +74,8 @@ pub struct FailedAttempt {
     pub status: Option<WriteStatus>,
     /// The HTTP status of that response.
     pub code: Option<u16>,
+    /// See [`Delivery::is_intercepted`].
+    pub is_intercepted: bool,
     /// The error text, such as "answers 503: no ingester". See [`Delivery::message`].
     pub message: String,
     pub retry_after: Option<Millis>,
@@ -134,8 +136,15 @@ impl Redelivery {
                 }
                 _ => {
                     let (message, retry_after) = (delivery.message(), outcome.retry_after());
-                    let code = delivery.code();
-                    failed = Some(FailedAttempt { outcome, status, code, message, retry_after });
+                    let (code, is_intercepted) = (delivery.code(), delivery.is_intercepted());
+                    failed = Some(FailedAttempt {
+                        outcome,
+                        status,
+                        code,
+                        is_intercepted,
+                        message,
+                        retry_after,
+                    });
                     self.pieces.push(piece);
                 }
             }

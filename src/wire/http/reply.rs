@@ -68,6 +68,8 @@ pub enum Refusal {
     EndpointLacksCredentials,
     /// The endpoint has answered 401 or 403 to the credentials of its entry.
     EndpointDenies,
+    /// Something in front of the endpoint has answered, such as a maintenance page.
+    EndpointIntercepted,
     /// One endpoint has failed, and another asks for a pause of so many seconds.
     EndpointPauses(u32),
     /// An endpoint has answered 429, and the source is to retry after so many seconds.
@@ -182,6 +184,9 @@ impl Refusal {
             }
             Refusal::EndpointLacksCredentials => (503, "there are no credentials for the endpoint"),
             Refusal::EndpointDenies => (503, "the storage denies Highlander's credentials"),
+            Refusal::EndpointIntercepted => {
+                (503, "a gateway or a login page answers in place of the storage")
+            }
             Refusal::RateLimited(_) => (503, "the storage is at its rate limit, and answers 429"),
             Refusal::EndpointPauses(_) => {
                 (503, "one storage is failing, and another has sent Retry-After")
@@ -268,6 +273,7 @@ impl Refusal {
             | Refusal::EndpointRedirects
             | Refusal::EndpointLacksCredentials
             | Refusal::EndpointDenies
+            | Refusal::EndpointIntercepted
             | Refusal::EndpointPauses(_)
             | Refusal::RateLimited(_)
             | Refusal::EndpointTakesVersion1

@@ -77,8 +77,8 @@ fn acknowledged_requests_outlast_a_web_page_and_a_limit_of_series_that_keeps_not
     let page =
         || Verdict::refuse_with(200, "Content-Type: text/html\r\n", "<title>Sign in</title>");
     let limit = || Verdict::refuse(429, "tenant is above active series limit");
-    let answers: [(fn() -> Verdict, _); 3] =
-        [(page, Way::Queued), (limit, Way::Queued), (limit, Way::Direct)];
+    let answers: [(fn() -> Verdict, _); 4] =
+        [(page, Way::Queued), (page, Way::Direct), (limit, Way::Queued), (limit, Way::Direct)];
     for (answer, way) in answers {
         let (storage, is_well) =
             until_well(move |got| if got.has("held") { answer() } else { Verdict::take() });

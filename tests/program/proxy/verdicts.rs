@@ -173,15 +173,17 @@ fn a_removed_queue_is_reported() {
 }
 
 #[test]
-fn a_sign_in_page_is_a_loss_and_a_bare_ok_is_none() {
-    for (body, expected) in
-        [("<!doctype html><title>Sign in</title>", &["denied"][..]), ("OK", &[])]
-    {
-        let storage =
-            Storage::start(move |_| Verdict::refuse_with(200, "Content-Type: text/html\r\n", body));
+fn a_sender_keeps_what_a_sign_in_or_maintenance_page_has_answered_but_not_a_bare_ok() {
+    let page = "<!doctype html><title>Sign in</title>";
+    for (status, body, expected) in [(200, page, 503), (405, page, 503), (200, "OK", 200)] {
+        let html = "Content-Type: text/html\r\n";
+        let storage = Storage::start(move |_| Verdict::refuse_with(status, html, body));
         let rig = rig_with(&storage, never_lost);
-        assert_eq!(Server::new(&rig, "a", 5, now_ms()).push(0).status, 200);
-        assert_eq!(losses(&rig), expected);
+        assert_eq!(Server::new(&rig, "a", 5, now_ms()).push(0).status, expected);
+        if expected == 503 {
+            rig.await_wrong(&[&format!("answers {status}")]);
+        }
+        assert!(losses(&rig).is_empty());
     }
 }
 

@@ -199,8 +199,14 @@ impl QueueSenderState {
         message: String,
     ) -> FailedAttempt {
         let outcome = Outcome::Failed { retry_after: None };
-        let failed =
-            FailedAttempt { outcome, code: None, status: None, message, retry_after: None };
+        let failed = FailedAttempt {
+            outcome,
+            code: None,
+            status: None,
+            is_intercepted: false,
+            message,
+            retry_after: None,
+        };
         self.note_failure(meta, redelivery, place, &failed);
         failed
     }
