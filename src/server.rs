@@ -162,7 +162,7 @@ pub fn start_with(
     let relaying = cluster.as_ref().map(|cluster| Arc::new(cluster.relaying(nodes_tls)));
     let shared = SharedCoreSettings { budget: LargeBodyBudget::new(memory_limit()), relaying };
     let registry = EndpointRegistry::default().updated(&config, clock, &log)?;
-    queues::await_outage_queues(&outage_queues, &config, clock, &log);
+    queues::await_outage_queues(&outage_queues, &config, clock, &ledgers.context);
     let opened = queues::open(registry.with_settings(), &outage_queues, &config, &log)?;
     let handles = opened.iter().map(queues::OpenedQueue::handle).collect();
     let settings = Arc::new(registry.core_settings(&config, &shared, handles));

@@ -16,6 +16,7 @@ use crate::config::endpoint::EndpointSetting;
 use crate::config::queue::{Delivery, QueueSetting};
 use crate::config::{Config, HoldDirSetting};
 use crate::queue::io::disk::LockedDir;
+use crate::runtime::clock::unix_now;
 
 /// Together, the queues take at most one part in so many of the space that is free when they are opened.
 const FREE_SPACE_PARTS: u64 = 4;
@@ -59,22 +60,43 @@ impl OutageQueues {
         dirs.any(|it| it.exists() && is_locked(&it))
     }
 
-    /// Returns the folders that an earlier process has left, and that belong to none of these endpoints.
-    pub fn left_behind(&self, config: &Config) -> Vec<PathBuf> {
+    /// Gives each folder that no endpoint has to the only one with its URL or its name. Returns the others,
+    /// which it marks, so that each is returned once.
+    pub fn reassign(&self, config: &Config) -> Vec<PathBuf> {
         let own = Vec::from_iter(config.endpoints.iter().filter_map(|it| self.dir_of(it)));
-        let entries = self.0.iter().flat_map(fs::read_dir).flatten().flatten();
-        entries
-            .map(|it| it.path())
-            .filter(|it| it.is_dir() && !own.contains(it) && !is_locked(it))
-            .collect()
+        let entries = self.0.iter().flat_map(fs::read_dir).flatten().flatten().map(|it| it.path());
+        let is_free = |it: &PathBuf| {
+            it.extension().is_none() && it.is_dir() && !own.contains(it) && !is_locked(it)
+        };
+        let mut left = Vec::new();
+        for dir in Vec::from_iter(entries.filter(is_free)) {
+            let is_heir = |it: &&PathBuf| {
+                !it.exists() && keys_of(it).zip(keys_of(&dir)).any(|(one, other)| one == other)
+            };
+            match Vec::from_iter(own.iter().filter(is_heir))[..] {
+                [heir] if fs::rename(&dir, heir).is_ok() => {}
+                _ => left.push(leave(&dir)),
+            }
+        }
+        left
     }
 
-    /// A backlog is meant for one storage, so the folder is named after the URL too.
     fn dir_of(&self, endpoint: &EndpointSetting) -> Option<PathBuf> {
-        let key = SourceKey::of(&[endpoint.name.as_bytes(), endpoint.url.as_bytes()]);
+        let [url, name] = [&endpoint.url, &endpoint.name].map(|it| SourceKey::of(&[it.as_bytes()]));
         let parent = self.0.as_ref().filter(|_| endpoint.delivery == Delivery::Direct)?;
-        Some(parent.join(key.to_string()))
+        Some(parent.join(format!("{url}-{name}")))
     }
+}
+
+/// Marks a closed queue as one that no endpoint gets, and returns its new path.
+pub fn leave(dir: &Path) -> PathBuf {
+    let left = dir.with_extension(format!("left-{}", unix_now().0));
+    if fs::rename(dir, &left).is_ok() { left } else { dir.to_owned() }
+}
+
+/// Returns the hashes of the URL and of the name for which a folder was made.
+fn keys_of(dir: &Path) -> impl Iterator<Item = &str> {
+    dir.file_name().and_then(|it| it.to_str()).unwrap_or_default().split('-')
 }
 
 fn is_locked(dir: &Path) -> bool {

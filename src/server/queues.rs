@@ -6,17 +6,20 @@
 
 use std::error::Error;
 use std::hash::{BuildHasher as _, RandomState};
+use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use super::outage_queues::OutageQueues;
+use super::outage_queues::{OutageQueues, leave};
 use super::start_error::StartError;
 use crate::admin::state::{AdminState, EndpointQueue};
-use crate::base::limits::{QUEUE_RETIRE_MAX, TICK_100MS};
+use crate::base::limits::{QUEUE_BYTES_MAX, QUEUE_RETIRE_MAX, TICK_100MS};
 use crate::base::text::counted;
-use crate::base::time::Millis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::config::Config;
 use crate::config::endpoint::EndpointSetting as Setting;
 use crate::config::queue::{Delivery, OnRemoved, OutOfOrder, QueueSetting};
+use crate::incidents::loss_list::{Loss, LossCause};
+use crate::ledger::io::context::LedgerContext;
 use crate::proxy::core::{ConfigChange, CoreSettings};
 use crate::queue::format::Salt;
 use crate::queue::io::handle::{QueueHandle, RunningQueue};
@@ -54,19 +57,49 @@ pub struct ActiveQueue {
     sender: QueueSenderHandle,
 }
 
-/// Waits for the last process to close its outage queues, and warns of those that this one won't send.
-pub fn await_outage_queues(outage_queues: &OutageQueues, config: &Config, clock: Clock, log: &Log) {
+/// Waits for the last process to close its outage queues, and lists those that this one won't send.
+pub fn await_outage_queues(
+    outage_queues: &OutageQueues,
+    config: &Config,
+    clock: Clock,
+    context: &LedgerContext,
+) {
     let deadline = clock.now().after(config.shutdown_timeout);
     while outage_queues.are_in_use(config) && clock.now() < deadline {
         std::thread::sleep(TICK_100MS.into());
     }
-    for dir in outage_queues.left_behind(config) {
-        log.warn(&format!(
-            "{} may have requests from an outage of an endpoint that has been changed or removed since. \
-             To send them, give an endpoint 'delivery: queued' with this queue.dir. Otherwise delete it",
-            dir.display()
-        ));
+    for dir in outage_queues.reassign(config) {
+        let store = QueueSetting::for_outages(dir.clone(), QUEUE_BYTES_MAX)
+            .store_settings(OutOfOrder::Refused);
+        // A queue that can't be read may have anything.
+        let requests = RunningQueue::start(&dir, store, Salt(random_seed()), Arc::new(|| {}))
+            .map_or(1, |it| {
+                let requests = it.queue.depth().records();
+                it.stop();
+                requests
+            });
+        list_left(&dir, (requests, None), context, clock);
     }
+}
+
+/// Lists the backlog of an outage queue that no endpoint gets, or deletes the queue if it has none.
+fn list_left(
+    dir: &Path,
+    (requests, oldest): (u64, Option<UnixMillis>),
+    context: &LedgerContext,
+    clock: Clock,
+) {
+    if requests == 0 {
+        let _ = std::fs::remove_dir_all(dir);
+        return;
+    }
+    let (now, dir) = (clock.unix_now(), dir.display());
+    let message = format!(
+        "they wait in {dir} for a storage that was down, and whose entry has been changed or removed. To send \
+         them, give an entry 'delivery: queued' and that folder as its queue.dir"
+    );
+    let loss = Loss { requests, ..Loss::new(LossCause::Dropped, message, now) };
+    context.losses.add(loss.between(oldest.unwrap_or(now).0, now.0));
 }
 
 /// Opens the queues of all endpoints that have one. After an error, none is open.
@@ -238,17 +271,31 @@ impl ActiveQueue {
         }
     }
 
-    /// Returns an error if `endpoint` would get a queue of its own while this one has its backlog.
-    pub fn fault(&self, endpoint: &Setting) -> Option<String> {
-        let is_replaced = self.is_for_outages
-            && endpoint.name == self.endpoint.name
-            && endpoint.delivery != Delivery::Direct;
-        (is_replaced && !self.running.queue.depth().is_empty()).then(|| {
-            format!(
-                "endpoint '{}': the requests from its outage are still being sent, and new ones would overtake them: reload again when they are",
-                endpoint.name
-            )
-        })
+    /// Closes an outage queue whose endpoint a reload has removed, and lists its backlog.
+    pub fn abandon(self, AdminState { clock, log, ledgers, .. }: &AdminState) {
+        let (dir, queue) = (self.setting.dir.clone(), self.running.queue.clone());
+        self.stop(clock.now(), log);
+        let depth = queue.depth();
+        if !depth.is_empty() {
+            list_left(&leave(&dir), (depth.records(), depth.oldest()), &ledgers.context, *clock);
+        }
+    }
+
+    /// Returns an error if a reload would put new requests ahead of this outage queue's backlog.
+    pub fn fault(&self, before: &Config, now: &Config) -> Option<String> {
+        (self.is_for_outages && !self.running.queue.depth().is_empty()).then_some(())?;
+        let was = before.endpoints.iter().find(|it| it.name == self.endpoint.name)?;
+        let is_new = |it: &Setting| before.endpoints.iter().all(|was| was.name != it.name);
+        let change = match now.endpoints.iter().find(|it| it.name == was.name) {
+            Some(is) => (is.delivery != Delivery::Direct).then_some("delivery"),
+            None => {
+                now.endpoints.iter().any(|it| it.url == was.url && is_new(it)).then_some("name")
+            }
+        };
+        Some(format!(
+            "endpoint '{}': its {} can't change while requests from its outage wait: reload again when they are sent",
+            was.name, change?
+        ))
     }
 }
 

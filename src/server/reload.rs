@@ -213,8 +213,7 @@ impl Reloader {
         let mut faults = changes.faults;
         let retiring = state.retiring.iter();
         faults.extend(retiring.flat_map(|it| config.endpoints.iter().filter_map(|e| it.fault(e))));
-        let queues = state.queues.iter();
-        faults.extend(queues.flat_map(|it| config.endpoints.iter().filter_map(|e| it.fault(e))));
+        faults.extend(state.queues.iter().filter_map(|it| it.fault(&state.config, &config)));
         let admin_state = &self.admin_state;
         let registry = match state.registry.updated(&config, admin_state.clock, &admin_state.log) {
             Ok(registry) => registry,
@@ -260,10 +259,7 @@ impl Reloader {
         admin_state.upstreams.store(Arc::new(state.upstreams_for_status()));
         let late = notify_cores(&admin_state.cores, &state.settings);
         // A request that still has the old settings is refused by a closed queue, and retried.
-        for queue in unused {
-            queue.leftover_warning().inspect(|it| admin_state.log.warn(it));
-            queue.stop(now, &admin_state.log);
-        }
+        unused.into_iter().for_each(|queue| queue.abandon(admin_state));
         let mut said = match changes.is_empty() {
             true => "nothing has changed".to_owned(),
             false => changes.join(", "),

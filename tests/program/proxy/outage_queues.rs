@@ -15,8 +15,11 @@ fn down() -> (Storage, Arc<AtomicBool>) {
 }
 
 fn start(endpoints: &[&Endpoint], keys: &[&str], folder: Folder) -> Rig {
-    let stanzas = Vec::from_iter(endpoints.iter().map(|it| stanza(it, "", keys)));
-    let config = config("epoll", &stanzas, |cli| {
+    start_with(&Vec::from_iter(endpoints.iter().map(|it| stanza(it, "", keys))), folder)
+}
+
+fn start_with(stanzas: &[String], folder: Folder) -> Rig {
+    let config = config("epoll", stanzas, |cli| {
         quick(cli);
         cli.admin = Some("127.0.0.1:0".into());
         cli.hold_dir = Some(folder.path().display().to_string());
@@ -74,6 +77,38 @@ fn the_backlog_outlasts_a_restart_in_which_the_other_storage_is_removed() {
     is_well.store(true, Ordering::SeqCst);
     until("both arrive in order", || bad.times("s0") == [at, at + 5_000]);
     rig.stop();
+}
+
+#[test]
+fn at_a_restart_the_backlog_follows_its_url_or_its_name_and_is_otherwise_listed_once() {
+    for (names, keeps_url) in
+        [(["old", "new"], true), (["same"; 2], false), (["old", "new"], false)]
+    {
+        let ([good, other], at) = ([(); 2].map(|()| Storage::start(|_| Verdict::take())), now_ms());
+        let (bad, is_well) = down();
+        let start = |second: &Storage, name: &str, folder| {
+            let named = stanza(&second.endpoint, "", &[&format!("name: {name}")]);
+            start_with(&[stanza(&good.endpoint, "", &[]), named], folder)
+        };
+        let rig = start(&bad, names[0], Folder::new());
+        assert_eq!(push(&mut rig.proxy.connect(), at), 204);
+        let (folder, heir) = (rig.stop(), if keeps_url { &bad } else { &other });
+        is_well.store(true, Ordering::SeqCst);
+        let rig = start(heir, names[1], folder);
+        if keeps_url || names[0] == names[1] {
+            until("it arrives", || heir.times("s0") == [at]);
+            assert!(losses(&rig).is_empty());
+            rig.stop();
+        } else {
+            let rig = start(heir, names[1], rig.stop());
+            assert_eq!(losses(&rig), ["dropped"]);
+            assert_eq!(
+                (rig.status()["losses"][0]["requests"].as_u64(), heir.requests()),
+                (Some(1), 0)
+            );
+            rig.stop();
+        }
+    }
 }
 
 #[test]
