@@ -156,6 +156,25 @@ fn a_pair_counts_as_newly_labelled_until_ten_minutes_after_the_labels_have_last_
 }
 
 #[test]
+fn a_series_that_a_fill_has_brought_under_other_labels_ends_when_the_promoted_source_is_back() {
+    let pair = play(|_, source, round, second| match (source, round) {
+        (B, ..EVENT) | (A, ..13 | 15..) => scrape(false, second),
+        (B, EVENT) => vec![value(NEW, second), marker(OLD, second), value(UP, second)],
+        (B, 10) => vec![marker(NEW, second), down(second)],
+        (A, 13) => vec![marker(OLD, second), down(second)],
+        (B, 11) | (A, _) => vec![down(second)],
+        _ => vec![value(NEW, second), value(UP, second)],
+    });
+    let stored = pair.stored.iter().filter(|it| it.0.series.0 == NEW);
+    let (marker, sent_at) = stored.clone().next_back().expect("the scrapes are filled in");
+    assert_eq!(
+        (stored.count(), marker.kind, marker.time.0),
+        (3, Kind::StaleMarker, 16_000 * 15 - 1)
+    );
+    assert!(sent_at.0 <= 16_000 * 18, "{sent_at}");
+}
+
+#[test]
 fn a_failover_stores_the_new_labels_only_for_the_rounds_that_the_lost_source_has_not_stored() {
     // The labels differ in `up` too, or only in one series, as after an upgrade that renames buckets.
     for (has_new_up, changed) in [(true, EVENT), (true, 19), (false, EVENT)] {
