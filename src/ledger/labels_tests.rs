@@ -247,13 +247,13 @@ fn two_servers_that_share_only_a_loopback_target_are_no_replicas() {
         (Role::LoopbackCounter, [None, Some(12)], false),
         (Role::Counter, [Some(11), Some(12)], false),
     ] {
-        let pair = play(|_, source, _, second| {
-            let other = others[usize::from(source == B)].map(|it| of_target(it, value(UP, second)));
-            [Sample { role, ..value(OLD, second) }, value(UP, second)]
-                .into_iter()
-                .chain(other)
-                .collect()
-        });
+        // One round tells, since the first results of rules and alerts come right after it.
+        let mut pair = Pair::new();
+        for (source, other) in [A, B].into_iter().zip(others) {
+            let own = [Sample { role, ..value(OLD, 0) }, value(UP, 0)];
+            let other = other.map(|it| of_target(it, value(UP, 0)));
+            pair.push(source, own.into_iter().chain(other).collect());
+        }
         assert_eq!(pair.ledger.share_only_loopback(A, B), expected, "{role:?} {others:?}");
     }
 }

@@ -78,6 +78,11 @@ impl Twins {
         }
     }
 
+    /// Takes back all counts of two sources that have turned out to be no replicas.
+    pub fn part(&mut self, [one, other]: [SourceId; 2]) {
+        self.pairs.remove(&[one.min(other), one.max(other)]);
+    }
+
     pub fn contains(&self, [one, other]: [SourceId; 2]) -> bool {
         self.pairs.get(&[one.min(other), one.max(other)]).is_some_and(|it| it.0 >= TWINS_COUNTS_MIN)
     }

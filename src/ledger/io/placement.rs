@@ -119,7 +119,11 @@ impl Placement {
         self.refused_overlap_counts.remove(&id);
         let alike = overlap.others_with(REPLICA_OVERLAP_PERCENT_MIN);
         let strangers = Vec::from_iter(alike.filter(|it| ledger.share_only_loopback(id, *it)));
-        overlap.forget(&strangers);
+        for other in &strangers {
+            overlap.forget(*other);
+            self.overlap_counts.entry(*other).and_modify(|it| it.forget(id));
+            self.twins.part([id, *other]);
+        }
         source.set_interval(overlap.shortest_interval());
         self.overlap_counts.insert(id, overlap);
         self.twins.on_seated(&ranking.seated);
@@ -160,6 +164,7 @@ impl Placement {
             let so_far = unfinished.map(|it| it.percent_with(id)).max();
             self.shared_series_percent(id, other) < Some(REPLICA_OVERLAP_PERCENT_MIN)
                 && so_far >= Some(REPLICA_OVERLAP_PERCENT_MIN)
+                && !strangers.contains(&other)
         };
         // While the endpoints fail, a source retries its first requests, which show few series. A
         // replica's would at least be among this source's.

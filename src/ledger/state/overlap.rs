@@ -77,9 +77,9 @@ impl<S: Copy + Eq> OverlapCount<S> {
         self.common.iter().filter(|it| 2 * it.1 > self.samples).map(|it| it.0).collect()
     }
 
-    /// Takes back what is common with these sources.
-    pub fn forget(&mut self, others: &[S]) {
-        self.common.retain(|(known, _)| !others.contains(known));
+    /// Takes back what is common with the other source.
+    pub fn forget(&mut self, other: S) {
+        self.common.retain(|(known, _)| *known != other);
     }
 
     /// Returns the sources that send at least this percentage of the series too.

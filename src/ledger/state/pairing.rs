@@ -65,16 +65,16 @@ impl CommonTargets {
             all.counts = [0, 1].map(|it| all.counts[it] + usize::from(any[it]));
             all.shared += usize::from(any == [true; 2]);
             all.loopback += usize::from(any == [true; 2] && target.is_loopback);
-            for (side, other) in [promoted, standby].into_iter().enumerate() {
-                let is_lacked = || target.scrapes.iter().all(|it| lacks(it, sources, other));
-                all.own[side] += usize::from(any[side] && !any[1 - side] && is_lacked());
-            }
+            let is_own = |side: usize| any[side] && !any[1 - side] && !target.is_loopback;
+            all.own = [0, 1].map(|it| all.own[it] + usize::from(is_own(it)));
         }
         all
     }
 
     /// Returns whether the two share only loopback targets, and each has as many targets of its own. Any
     /// two servers may scrape themselves as `localhost:9090`, and that can be most of their series.
+    ///
+    /// Replicas can look so in their first round. That loses nothing, and the next count joins them.
     pub fn are_only_loopback(self) -> bool {
         self.shared > 0
             && self.loopback == self.shared
