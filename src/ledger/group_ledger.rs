@@ -827,18 +827,19 @@ impl GroupLedger {
             stored.time() + interval_ms / 2,
             required_watermark(stored.time() + 2 * interval_ms, interval_ms),
         );
-        // A Prometheus that has sent the alert, and has not restarted since, will write the stale
-        // marker itself, however seldom its rule is evaluated. Nothing shows the restart of a sender
-        // that scrapes nothing, and its silence may be a slow query.
-        let sender = &self.sources[stored.source()];
+        // The silence of a sender that scrapes nothing may be a slow query.
+        let (sender, source) = (&self.sources[stored.source()], &self.sources[promoted]);
         if sender.is_live && sender.scrapes_since.is_none() {
             return AlertState::Open;
         }
-        let (sent, since) = (series.newest_of(promoted), self.sources[promoted].scrapes_since);
-        let knows =
-            sent.zip(since).is_some_and(|(it, since)| !it.is_marker() && since <= it.time());
-        let has_abandoned = !knows
-            && self.sources[promoted].has_passed(end)
+        let sent = series.newest_of(promoted);
+        let lacks = |since: i64| match sent.filter(|it| since <= it.time()) {
+            // A server that has the alert writes the marker itself, however seldom it evaluates the rule.
+            Some(sent) => sent.is_marker(),
+            None => since + RULES_WARM_UP.0 as i64 <= stored.time(),
+        };
+        let has_abandoned = source.running_since().is_some_and(lacks)
+            && source.has_passed(end)
             && silence.0 >= end.abs_diff(stored.time())
             && sent.is_none_or(|it| it.time() <= stored.time());
         match has_abandoned {

@@ -323,6 +323,7 @@ fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
             sender: Default::default(),
         };
         scene.ledger.on_election(&[B, A].map(source));
+        scene.deliver(A, &[Sample { kind: Kind::StaleMarker, ..alert(0) }]);
         for sample in [alert(0), alert(16), alert(32), up(last_scrape)] {
             scene.deliver(B, &[sample]);
         }
@@ -344,10 +345,10 @@ fn an_abandoned_alert_ends_whenever_the_source_before_has_last_scraped() {
 #[test]
 fn an_alert_of_a_sender_that_scrapes_nothing_is_abandoned_only_once_that_sender_is_lost() {
     let mut scene = Scene::empty();
-    [0, 16, 32].into_iter().for_each(|second| _ = scene.deliver(A, &[alert(second)]));
-    // The alert's query is slow, while other rules go on.
-    for second in (48..200).step_by(16) {
+    // From second 640 on the alert's query is slow, while other rules go on.
+    for second in (0..800).step_by(16) {
         [A, B].into_iter().for_each(|source| _ = scene.deliver(source, &[sample(8, second)]));
+        (second < 640).then(|| scene.deliver(A, &[alert(second)]));
     }
     assert_eq!(scene.ledger.alert_state(SeriesId(7), scene.now), AlertState::Open);
     scene.elect([false, true]);
@@ -356,15 +357,36 @@ fn an_alert_of_a_sender_that_scrapes_nothing_is_abandoned_only_once_that_sender_
 }
 
 #[test]
-fn an_alert_is_abandoned_after_a_restart_and_not_because_its_rule_is_slow() {
+fn an_alert_is_not_abandoned_because_its_server_has_restarted_or_its_rule_is_slow() {
     for has_restarted in [false, true] {
         let mut scene = Scene::empty();
-        for second in (0..400).step_by(16).filter(|it| !(has_restarted && *it == 96)) {
-            let alert = (second < 96).then_some(Sample { role: Role::Alert, ..sample(7, second) });
+        for second in (0..1100).step_by(16).filter(|it| !(has_restarted && *it == 800)) {
+            let alert = (second < 800).then(|| alert(second));
             scene.deliver(A, &Vec::from_iter([up(second)].into_iter().chain(alert)));
         }
+        assert_eq!(scene.ledger.alert_state(SeriesId(7), Millis(300_000)), AlertState::Open);
+    }
+}
+
+#[test]
+fn a_failover_ends_an_alert_only_if_the_new_source_has_ended_it_or_has_run_long_enough_to_have_it()
+{
+    for (started, ended, expected) in [(0, None, true), (640, None, false), (640, Some(768), true)]
+    {
+        let mut scene = Scene::empty();
+        for second in (0..1000).step_by(16) {
+            match second {
+                ..800 => _ = scene.deliver(A, &[up(second), alert(second)]),
+                _ => scene.elect([false, true]),
+            }
+            let marker = Sample { kind: Kind::StaleMarker, ..alert(second + 4) };
+            let marker = (Some(second) == ended).then_some(marker);
+            if second >= started {
+                scene.deliver(B, &Vec::from_iter([up(second + 4)].into_iter().chain(marker)));
+            }
+        }
         let state = scene.ledger.alert_state(SeriesId(7), Millis(300_000));
-        assert_eq!(matches!(state, AlertState::Abandoned(..)), has_restarted, "{state:?}");
+        assert_eq!(matches!(state, AlertState::Abandoned(B, _)), expected, "{started} {ended:?}");
     }
 }
 

@@ -1,13 +1,16 @@
 //! Stale markers for the alerts that the promoted source no longer has.
 //!
-//! A Prometheus that has restarted, or has just been promoted, never marks an alert as stale that
-//! it does not know. The storage would show it as firing for five more minutes, next to the same
-//! alert as pending. Writing the marker needs the labels, so these are kept, for alerts only.
+//! A Prometheus that has just been promoted never marks an alert as stale that it does not have. The
+//! storage would show it for five more minutes, perhaps as pending beside the same alert as firing.
+//! Writing the marker needs the labels, so these are kept, for alerts only.
+//!
+//! A server that has just started lacks alerts that should fire. Those get no marker, and stay
+//! visible for as long as when it writes directly.
 //!
 //! # Limits
 //!
-//! An alert that a restart has ended gets its stale marker only after two intervals. If its sender
-//! scrapes nothing, as vmalert does, the marker is written once that sender is lost.
+//! The marker is written only after two intervals. If the alert's sender scrapes nothing, as vmalert
+//! does, it is written once that sender is lost.
 
 use std::collections::BTreeMap;
 

@@ -200,6 +200,11 @@ impl Source {
         self.retries.on_watermark(self.oldest.time(), self.reached);
     }
 
+    /// Returns the time after which no restart of the sender was seen.
+    pub fn running_since(&self) -> Option<i64> {
+        self.scrapes_since.or(self.back_since).max(self.restarted_after)
+    }
+
     /// Returns the oldest timestamp in the source's recent or unanswered requests.
     pub fn watermark(&self) -> Option<i64> {
         (self.oldest.time() != i64::MIN).then_some(self.oldest.time())

@@ -195,13 +195,17 @@ fn a_series_that_only_the_standby_has_comes_with_a_filled_scrape_and_is_ended_af
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
-fn an_alert_that_the_next_promoted_source_does_not_have_gets_a_stale_marker() {
+fn an_alert_that_the_next_promoted_source_has_ended_gets_a_stale_marker() {
     let mut pair = Pair::start("series");
     for round in 0..20 {
         if round < 5 {
             pair.push(0, round, &[("ALERTS", 1.0), ("up", 1.0)]);
         }
-        pair.push(1, round, &[("up", 1.0)]);
+        match round {
+            ..2 => pair.push(1, round, &[("ALERTS", 1.0), ("up", 1.0)]),
+            2 => pair.push(1, round, &[("ALERTS", STALE), ("up", 1.0)]),
+            _ => pair.push(1, round, &[("up", 1.0)]),
+        }
     }
     pair.clients[0] = pair.proxy.connect();
     await_hand_overs(&pair.proxy, 1);
