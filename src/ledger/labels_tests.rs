@@ -60,33 +60,20 @@ fn the_standbys_labels_are_never_stored_whichever_replica_gets_the_new_ones_and_
     }
 }
 
-/// Reloads each replica in a round. The new scrape loop begins so many seconds after the old one's
-/// last scrape, and the old one's stale markers come two rounds after that, as in Prometheus 3.5.
-fn reloads(changes: [(i64, i64); 2]) -> Pair {
+/// Plays 40 rounds of a target with this interval, which `b` scrapes `phase` seconds after `a`. `step`
+/// is asked each second, with a source's time since its first scrape. Other targets have 16 s.
+fn play_seconds(
+    interval: i64,
+    phase: i64,
+    step: impl Fn(SourceId, i64, i64) -> Vec<Sample>,
+) -> Pair {
     let mut pair = Pair::new();
-    for second in 0..16 * 40 {
+    for second in 0..interval * 40 {
         pair.now = Millis(1000 * second as u64);
         pair.ledger.set_present(UnixMillis(1000 * second));
-        for ((source, phase), (round, delay)) in [(A, 0), (B, 4)].into_iter().zip(changes) {
-            let (last, is_due) = (16 * round + phase, second % 16 == phase);
-            let mut samples = Vec::from_iter(common_targets(second).filter(|_| is_due));
-            if is_due && second <= last {
-                samples.extend(scrape(false, second));
-            } else if second == last + 33 {
-                samples.extend([OLD, UP].map(|it| marker(it, last + 16)));
-            }
-            if second >= last + delay && (second - last - delay) % 16 == 0 {
-                samples.extend(scrape(true, second));
-            }
-            // A rule sees the old series until the marker is written.
-            if second % 16 == phase + 9 {
-                match second - last {
-                    ..33 => samples.push(value(OLD_RESULT, second)),
-                    33..49 => samples.push(marker(OLD_RESULT, second)),
-                    _ => {}
-                }
-                samples.extend((second > last + delay).then(|| value(NEW_RESULT, second)));
-            }
+        for (source, phase) in [(A, 0), (B, phase)].into_iter().filter(|it| it.1 <= second) {
+            let common = common_targets(second).filter(|_| (second - phase) % 16 == 0);
+            let samples = Vec::from_iter(common.chain(step(source, second - phase, second)));
             if !samples.is_empty() {
                 pair.push(source, samples);
             }
@@ -96,25 +83,53 @@ fn reloads(changes: [(i64, i64); 2]) -> Pair {
     pair
 }
 
+/// Reloads each replica in a round. The new scrape loop begins so many seconds after the old one's
+/// last scrape, and the old one's stale markers come two rounds after that, as in Prometheus 3.5.
+fn reloads(interval: i64, changes: [(i64, i64); 2]) -> Pair {
+    play_seconds(interval, interval / 4, |source, own, second| {
+        let (round, delay) = changes[usize::from(source == B)];
+        let (since, mut samples) = (own - interval * round, Vec::new());
+        if since <= 0 && own % interval == 0 {
+            samples.extend(scrape(false, second));
+        } else if since == 2 * interval + 1 {
+            samples.extend([OLD, UP].map(|it| marker(it, second - interval - 1)));
+        }
+        if since >= delay && (since - delay) % interval == 0 {
+            samples.extend(scrape(true, second));
+        }
+        // A rule sees the old series until the marker is written.
+        if own % interval == 9 {
+            match since.div_euclid(interval) {
+                ..2 => samples.push(value(OLD_RESULT, second)),
+                2 => samples.push(marker(OLD_RESULT, second)),
+                _ => {}
+            }
+            samples.extend((since > delay).then(|| value(NEW_RESULT, second)));
+        }
+        samples
+    })
+}
+
 #[test]
 fn a_reload_stores_none_of_the_standbys_form_beside_the_promoted_sources_whatever_the_phases() {
-    for rounds in [[EVENT, 24], [24, EVENT]] {
-        for (of_a, of_b) in
-            [3, 10, 17, 27].into_iter().flat_map(|a| [2, 9, 15, 22, 30].map(|b| (a, b)))
-        {
-            let pair = reloads([(rounds[0], of_a), (rounds[1], of_b)]);
+    let delays = [3, 10, 17, 27].into_iter().flat_map(|a| [2, 9, 15, 22, 30].map(|b| [a, b]));
+    for (interval, rounds) in
+        [16, 64].into_iter().flat_map(|it| [(it, [EVENT, 24]), (it, [24, EVENT])])
+    {
+        for [of_a, of_b] in delays.clone().map(|both| both.map(|it| it * interval / 16)) {
+            let pair = reloads(interval, [(rounds[0], of_a), (rounds[1], of_b)]);
             // The promoted source's old form is seen until its marker.
-            let (ended, began) = (16 * rounds[0] + 16, 16 * rounds[0] + of_a);
+            let (ended, began) = (interval * (rounds[0] + 1), interval * rounds[0] + of_a);
             let values = pair.stored.iter().map(|it| it.0).filter(|it| it.kind == Kind::Value);
             for (series, second) in values.map(|it| (it.series.0, it.time.0 / 1000)) {
                 let is_beside = match series {
-                    OLD | UP => second >= began && second % 16 == 4,
+                    OLD | UP => second >= began && second % interval == interval / 4,
                     NEW | NEW_UP => second < ended.min(began),
-                    OLD_RESULT => second >= ended + 17,
+                    OLD_RESULT => second > ended + interval,
                     NEW_RESULT => second < began,
                     _ => false,
                 };
-                assert!(!is_beside, "{rounds:?}, {of_a}, {of_b}: {series} at {second}");
+                assert!(!is_beside, "{interval}, {rounds:?}, {of_a}, {of_b}: {series} at {second}");
             }
         }
     }
@@ -156,22 +171,40 @@ fn a_pair_counts_as_newly_labelled_until_ten_minutes_after_the_labels_have_last_
 }
 
 #[test]
-fn a_series_that_a_fill_has_brought_under_other_labels_ends_when_the_promoted_source_is_back() {
-    let pair = play(|_, source, round, second| match (source, round) {
-        (B, ..EVENT) | (A, ..13 | 15..) => scrape(false, second),
-        (B, EVENT) => vec![value(NEW, second), marker(OLD, second), value(UP, second)],
-        (B, 10) => vec![marker(NEW, second), down(second)],
-        (A, 13) => vec![marker(OLD, second), down(second)],
-        (B, 11) | (A, _) => vec![down(second)],
-        _ => vec![value(NEW, second), value(UP, second)],
-    });
-    let stored = pair.stored.iter().filter(|it| it.0.series.0 == NEW);
-    let (marker, sent_at) = stored.clone().next_back().expect("the scrapes are filled in");
-    assert_eq!(
-        (stored.count(), marker.kind, marker.time.0),
-        (3, Kind::StaleMarker, 16_000 * 15 - 1)
-    );
-    assert!(sent_at.0 <= 16_000 * 18, "{sent_at}");
+fn a_fill_under_other_labels_shows_no_query_both_forms_and_ends_when_the_promoted_source_is_back() {
+    let phases = [1, 4, 7, 9, 12, 15].into_iter().flat_map(|it| [(16, it), (64, 4 * it)]);
+    for ((interval, phase), back) in phases.flat_map(|it| [(it, 14), (it, 15), (it, 20)]) {
+        let pair =
+            play_seconds(interval, phase, |source, own, second| match (source, own / interval) {
+                _ if own % interval != 0 => Vec::new(),
+                (A, 13) => vec![marker(OLD, second), down(second)],
+                (A, round) if (13..back).contains(&round) => vec![down(second)],
+                (B, ..EVENT) | (A, _) => scrape(false, second),
+                // A reload ends the old form with a marker, and a restart without one.
+                (B, EVENT) if back != 15 => {
+                    vec![value(NEW, second), marker(OLD, second), value(UP, second)]
+                }
+                _ => vec![value(NEW, second), value(UP, second)],
+            });
+        let scene = format!("{interval} s, phase {phase}, back in round {back}");
+        // The marker is written in the tick after its decision. No wait lasts longer than the window.
+        let end = Millis(1000 * (interval * back) as u64).after(pair.ledger.settings.hold_window);
+        for now in pair.stored.iter().map(|it| it.1.after(Millis(1_000))).filter(|it| *it < end) {
+            let is_seen = |series| {
+                let last = pair.stored.iter().rfind(|it| it.0.series.0 == series && it.1 <= now);
+                last.is_some_and(|it| it.0.kind == Kind::Value)
+            };
+            assert!(!(is_seen(OLD) && is_seen(NEW)), "{scene}: at {now}");
+        }
+        let stored = pair.stored.iter().map(|it| it.0).filter(|it| it.series.0 == NEW);
+        let marker = stored.clone().next_back().expect("the scrapes are filled in");
+        assert!(stored.count() as i64 > back - 13, "{scene}: each failed scrape is filled in");
+        assert_eq!(
+            (marker.kind, marker.time.0),
+            (Kind::StaleMarker, 1000 * interval * back - 1),
+            "{scene}"
+        );
+    }
 }
 
 #[test]

@@ -77,7 +77,8 @@ impl Rule<'_> {
         let awaited = awaited.or_else(|| self.awaited_by_failure(link, interval, now));
         let waits =
             awaited.map(|(awaited, due)| Next::Waits { link, awaited: Some(awaited), due, reason });
-        (link, waits.or_else(|| self.waits_for_interval(link, interval, now)))
+        let waits = waits.or_else(|| self.waits_for_interval(link, interval, now));
+        (link, waits.or_else(|| self.waits_for_other_form(link, interval?, now)))
     }
 
     /// Returns whether another source's stored value already occupies the sample's round.

@@ -14,6 +14,7 @@
 //! | a standby, if it is a failed scrape's marker in a series with its own timestamps | until that standby has gone on scraping, and for `--hold-window` at most |
 //! | the promoted source | for `--hold-window`. Then it is *overdue*: the fills that are held before it get 2 s, and it overtakes the rest |
 //! | the promoted source, from a failed scrape while its replicas are away | until it has gone on scraping, or one is back, and for `--hold-window` at most |
+//! | the promoted source, after failed scrapes that were filled in without its series | until the standby's form of that series has ended, and for `--hold-window` at most |
 //! | the promoted source, if it is a young target's `up` = 0 just after a standby's good scrape | until the interval is certain, and for `--hold-window` at most |
 //! | the promoted source, behind what may be no hole | for 15 s: the interval of a young series is a guess |
 //! | the promoted source, behind an [absence](crate::ledger::state::absence) of its own | while standbys' samples from that absence keep being stored, and for `--gap-wait` at most. So does a series that is new to the storage |
@@ -270,13 +271,57 @@ impl Rule<'_> {
         let undecided = self
             .others(marker.source())
             .filter(|other| !self.series.newest_of(*other).is_some_and(agrees));
-        let (required_watermark, due) =
-            (required_watermark(until, interval_ms), self.due(link, interval));
-        undecided
-            .filter_map(|other| {
-                self.wait_unless_passed(link, (other, required_watermark), due, now)
-            })
-            .next()
+        let wait = |other: Slot| {
+            // Queries would see this series beside the standby's form of it, which is filled in sooner.
+            let until = self.last_value_lacked_by(link, other).unwrap_or(until);
+            let awaited = (other, required_watermark(until, interval_ms));
+            self.wait_unless_passed(link, awaited, self.due(link, interval), now)
+        };
+        undecided.filter_map(wait).next()
+    }
+
+    /// Returns whether another source has sent no sample of a scraped series since this time. If it has
+    /// scraped the target, it may have the series under other labels, as `le="1.0"` for `le="1"`.
+    fn is_unsent_since(&self, other: Slot, time: i64) -> bool {
+        let newest = self.series.newest_of(other);
+        self.series.estimator.is_scraped()
+            && newest.map_or(!self.series.has_all_senders(), |it| it.time() < time)
+    }
+
+    /// Returns the time of the last stored value, if another source has scraped that round without the series.
+    fn last_value_lacked_by(&self, link: Link, other: Slot) -> Option<i64> {
+        let (last, interval) = self.stored.value_time.zip(self.interval(link))?;
+        let from = last - interval.gap;
+        let is_lacked = self.is_unsent_since(other, from)
+            && self.series.known_since()? <= from
+            && self.targets.is_whole(self.held[link].scope, other, [from, last], interval);
+        is_lacked.then_some(last)
+    }
+
+    /// Holds a series that comes back after failed scrapes, which were filled in without it.
+    ///
+    /// The standby's form of it ends once this source has passed the standby's next round. Until then,
+    /// queries would see both.
+    pub(super) fn waits_for_other_form(
+        &self,
+        link: Link,
+        interval: Interval,
+        now: Millis,
+    ) -> Option<Next> {
+        let (sample, scope) = (self.held.stamp(link), self.held[link].scope);
+        let own = sample.source();
+        let marker = self.stored.newest.filter(|it| it.is_marker() && it.source() == own)?;
+        let failed_from = marker.time() - interval.half();
+        let has_filled = |other: Slot| {
+            self.is_unsent_since(other, failed_from)
+                && self.targets.has_scraped_since(scope, other, failed_from)
+        };
+        let waits = !sample.is_marker()
+            && self.sources.is_promoted(own)
+            && self.others(own).any(has_filled)
+            && !self.is_deliberate_marker(link, marker);
+        let awaited = (own, sample.time() + interval.gap);
+        waits.then(|| self.waits_for_scrapes((link, Reason::AwaitsScrapes), awaited, now))?
     }
 
     /// Returns the wait of a scrape that may have failed because its source is being stopped.

@@ -39,7 +39,7 @@ pub struct CommonTargets {
     /// The number of targets of each, and of both.
     counts: [usize; 2],
     shared: usize,
-    /// The shared ones that are at a loopback address, and for each source those that the other lacks.
+    /// The shared ones that are at a loopback address, and those elsewhere that only one source has.
     loopback: usize,
     own: [usize; 2],
     has_common_up: bool,
@@ -176,7 +176,10 @@ pub fn has_up_at(up: &Scrapes, sources: &Sources, source: Slot, time: i64) -> bo
     let gap = up.interval().map_or(DEFAULT_INTERVAL_MS, |it| it.gap);
     let has_ended = match log.newest() {
         (marker, Kind::StaleMarker) => marker <= time,
-        (last, _) => last < time && has_left_out(up, sources, source, last),
+        // A marker that is still to come will have the time of the next scrape.
+        (last, _) => {
+            last + up.interval_ms_or_default() <= time && has_left_out(up, sources, source, last)
+        }
     };
     let has_begun = log.began <= time + gap || log.last_good_up_to(time) >= Some(time - gap);
     has_begun && !has_ended
