@@ -99,6 +99,15 @@ impl GroupLedger {
             {
                 false
             }
+            // A failover does not undo what the rule would have made of a standby's sample.
+            Some(_)
+                if self.sources[sample.source()]
+                    .stood_behind
+                    .is_some_and(|it| sample.time() < it.1)
+                    && self.rule(index, stored).is_round_already_stored(link) =>
+            {
+                true
+            }
             Some(_) => stored.value_time >= Some(sample.time() - self.safe_interval(link).half()),
         };
         self.is_leading_source(sample.source())

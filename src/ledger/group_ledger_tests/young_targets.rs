@@ -129,3 +129,15 @@ fn a_failed_scrape_is_stored_after_a_window_if_the_interval_stays_in_doubt() {
     });
     assert_eq!(stored, [[1, 1], [2, 1]]);
 }
+
+#[test]
+fn a_failover_after_a_targets_first_scrape_does_not_store_that_round_twice() {
+    let mut scene = Scene::empty();
+    scene.deliver(A, &[up(100)]);
+    scene.deliver(B, &[up(104)]);
+    scene.ledger.set_present(UnixMillis(110_000));
+    scene.elect([false, true]);
+    [134, 164, 194].into_iter().for_each(|second| _ = scene.deliver(B, &[up(second)]));
+    scene.drain_at(400);
+    assert_eq!((scene.counts(B).stored, scene.counts(B).covered), (3, 1));
+}

@@ -82,7 +82,7 @@ impl Rule<'_> {
     }
 
     /// Returns whether another source's stored value already occupies the sample's round.
-    pub(super) fn is_round_already_stored(&self, link: Link) -> bool {
+    pub fn is_round_already_stored(&self, link: Link) -> bool {
         let sample = self.held.stamp(link);
         self.stored.newest.is_none_or(|it| it.source() != sample.source())
             && self.round_of(sample.time(), self.interval(link)) == Some(RelativeRound::Stored)
