@@ -1,36 +1,49 @@
 //! A time source that only moves when a test moves it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use highlander::base::time::{Nanos, UnixMillis};
 use highlander::runtime::clock::TimeSource;
 
-/// Nanoseconds, which are both the uptime and the wall-clock time. All accesses are relaxed,
+/// Nanoseconds of uptime, which the wall clock shows too until it is stepped. All accesses are relaxed,
 /// because the time guards no other data.
 #[derive(Debug)]
-pub struct SimulatedTime(AtomicU64);
+pub struct SimulatedTime {
+    nanos: AtomicU64,
+    /// The sum of the wall clock's steps.
+    stepped_ms: AtomicI64,
+}
 
 impl SimulatedTime {
     pub const fn at(nanos: u64) -> SimulatedTime {
-        SimulatedTime(AtomicU64::new(nanos))
+        SimulatedTime { nanos: AtomicU64::new(nanos), stepped_ms: AtomicI64::new(0) }
     }
 
     pub fn pass(&self, nanos: u64) {
-        self.0.fetch_add(nanos, Ordering::Relaxed);
+        self.nanos.fetch_add(nanos, Ordering::Relaxed);
+    }
+
+    /// Sets the wall clock forward or back, and not the uptime.
+    pub fn step(&self, ms: i64) {
+        self.stepped_ms.fetch_add(ms, Ordering::Relaxed);
+    }
+
+    pub fn stepped_ms(&self) -> i64 {
+        self.stepped_ms.load(Ordering::Relaxed)
     }
 
     /// Does nothing if it is later already.
     pub fn advance_to(&self, nanos: u64) {
-        self.0.fetch_max(nanos, Ordering::Relaxed);
+        self.nanos.fetch_max(nanos, Ordering::Relaxed);
     }
 }
 
 impl TimeSource for SimulatedTime {
     fn uptime(&self) -> Nanos {
-        Nanos(self.0.load(Ordering::Relaxed))
+        Nanos(self.nanos.load(Ordering::Relaxed))
     }
 
     fn unix_now(&self) -> UnixMillis {
-        UnixMillis((self.uptime().0 / 1_000_000) as i64)
+        UnixMillis((self.uptime().0 / 1_000_000) as i64 + self.stepped_ms())
     }
 }

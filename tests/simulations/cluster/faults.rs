@@ -66,6 +66,10 @@ impl World {
                 self.queues_of(replica).for_each(|queue| self.queues[queue].pause = pause);
             }
             Fault::Endpoint(mood) => self.mood = mood,
+            Fault::StepClock(place, ms) => {
+                self.plan.skews[place] += ms;
+                self.places[place].node.iter().for_each(|node| node.step_clock(ms));
+            }
             Fault::StopSender(length) => self.armed = Some(length),
             Fault::RollingRestart(first) => {
                 let nodes = self.plan.nodes;

@@ -74,6 +74,12 @@ fn replicas_that_stand_still_among_missed_scrapes_are_filled_in() {
 }
 
 #[test]
+fn a_step_of_our_own_clock_costs_no_round() {
+    let run = |seed| World::new(Plan::with_clock_steps(seed)).run();
+    CLUSTER.assert_world("cluster, clock steps", SEEDS / 8, run);
+}
+
+#[test]
 fn groups_spread_over_nodes_that_join_and_leave() {
     let run = |seed| World::new(Plan::with_scaling(seed)).run();
     CLUSTER.assert_world("cluster, scaling", SEEDS / 4, run);

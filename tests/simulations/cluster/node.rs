@@ -259,7 +259,7 @@ impl Node {
     }
 
     pub fn unix_now(&self) -> UnixMillis {
-        UnixMillis(self.world as i64 + self.skew)
+        UnixMillis(self.world as i64 + self.skew + self.wall_time.stepped_ms())
     }
 
     pub fn moment(&self) -> Moment {
@@ -269,7 +269,11 @@ impl Node {
     /// Sets the clocks before a step.
     pub fn enter(&mut self, world: u64) {
         self.world = world;
-        self.wall_time.advance_to(self.unix_now().0.max(0) as u64 * 1_000_000);
+        self.wall_time.advance_to(world.saturating_add_signed(self.skew) * 1_000_000);
+    }
+
+    pub fn step_clock(&self, ms: i64) {
+        self.wall_time.step(ms);
     }
 
     /// Keeps the records of one millisecond in order.

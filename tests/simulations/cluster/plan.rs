@@ -56,6 +56,8 @@ pub enum Fault {
     WipeAll,
     /// The next node that is about to send a request stands still before that, for so long.
     StopSender(u64),
+    /// A machine's wall clock is set forward or back by so many milliseconds.
+    StepClock(usize, i64),
 }
 
 /// The issuer of the leases in a run.
@@ -260,6 +262,34 @@ impl Plan {
             plan.faults
                 .extend([(begin, Fault::Freeze(replica)), (plan.calm, Fault::Thaw(replica))]);
         }
+        plan
+    }
+
+    /// The clocks of one node or all are set forward or back, and perhaps right again. The replicas miss
+    /// one scrape in ten, and the promoted one dies.
+    pub fn with_clock_steps(seed: u64) -> Plan {
+        let mut plan = Plan {
+            faults: Vec::new(),
+            lost_percent: 0,
+            judged_from: FIRST as i64,
+            ..Plan::of(seed, Mutation::None)
+        };
+        plan.sources.iter_mut().for_each(|it| it.missed_percent = 10);
+        let dice = &mut plan.dice;
+        // The world begins in 1970, and no clock may go back beyond that.
+        let at = 65_000 + dice.between(0, 5_000);
+        let step = dice.one_of(&[3_000, 10_000, 60_000]) * dice.one_of(&[-1, -1, 1]);
+        let (one, is_all) = (dice.between(0, plan.nodes as u64 - 1) as usize, dice.chance(50));
+        let mended = dice.chance(30).then(|| at + dice.between(1_000, 30_000));
+        for place in (0..plan.nodes).filter(|it| is_all || *it == one) {
+            plan.faults.push((at, Fault::StepClock(place, step)));
+            plan.faults.extend(mended.map(|it| (it, Fault::StepClock(place, -step))));
+        }
+        plan.calm = at + 40_000;
+        plan.faults.extend([
+            (at + dice.between(0, 25_000), Fault::CrashPromoted),
+            (plan.calm, Fault::Mend),
+        ]);
         plan
     }
 
