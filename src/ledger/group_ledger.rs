@@ -127,6 +127,8 @@ pub struct Batch {
     pub request: RequestId,
     /// Indices of the samples in their request, ascending.
     pub places: Vec<u32>,
+    /// The samples are a standby's, and older than stored ones. Many storages reject those.
+    pub is_late_fill: bool,
     /// The position of the request in the ledger's list of held requests.
     index: RequestIndex,
     /// The original request, if its source is waiting for the response.
@@ -485,8 +487,7 @@ impl GroupLedger {
     }
 
     /// Returns whether a refused sample that is older than the stored one is given up: it is a
-    /// standby's or its sender may retry it, and the endpoints refuse it in particular or take no
-    /// late samples.
+    /// standby's or its sender may retry it, and the endpoints refuse it in particular.
     fn is_overtaken(&self, link: Link) -> bool {
         let (request, sample) = (&self.held[link.request], &self.held[link]);
         let newest = self.table[sample.series].stored().newest;
@@ -496,7 +497,7 @@ impl GroupLedger {
         let is_left = request.custody == Custody::Unknown && request.is_senders_business();
         (!self.sources.is_promoted(request.source) || is_left)
             && !is_behind_own
-            && (request.retry.is_singled_out || self.settings.out_of_order == OutOfOrder::Refused)
+            && request.retry.is_singled_out
     }
 
     /// Removes a held sample from its series, marks it as settled, and counts the outcome. A

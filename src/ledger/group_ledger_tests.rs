@@ -137,7 +137,10 @@ impl Scene {
         }
     }
 
+    /// The storage takes no late fill.
     fn answer(&mut self, batch: Batch, answer: Answer) {
+        let answer =
+            if batch.is_late_fill && answer == Answer::Stored { Answer::Rejected } else { answer };
         self.ledger.on_answer(batch, answer, self.now);
     }
 
@@ -213,20 +216,39 @@ fn an_outage_of_the_endpoints_does_not_use_up_the_wait_for_the_backlog_of_the_pr
 }
 
 #[test]
-fn a_late_sample_fills_its_gap_once_it_is_acknowledged_or_is_counted() {
-    for out_of_order in [OutOfOrder::Allowed, OutOfOrder::Refused] {
+fn a_late_sample_is_sent_until_the_storage_has_taken_or_rejected_it_and_is_counted_once() {
+    for (out_of_order, last, expected) in [
+        (OutOfOrder::Allowed, Answer::Stored, (1, 1, 0)),
+        (OutOfOrder::Refused, Answer::Stored, (1, 1, 0)),
+        (OutOfOrder::Refused, Answer::Rejected, (1, 0, 1)),
+    ] {
         let mut scene = Scene::new(out_of_order);
         scene.elect([true, false]);
         let batch = scene.push(A, 64).expect("nobody is awaited");
         scene.answer(batch, Answer::Stored);
-        for answer in [Answer::Denied, Answer::Stored] {
-            scene.push(B, 52).into_iter().for_each(|batch| scene.answer(batch, answer));
+        for answer in [Answer::Denied, last] {
+            // The standby gets the storage's answer only if that is known to take late samples.
+            let forwarded = scene.push(B, 52);
+            assert_eq!(forwarded.is_some(), out_of_order == OutOfOrder::Allowed);
+            let batch = forwarded.or_else(|| scene.poll_at(0)).expect("it goes");
+            scene.ledger.on_answer(batch, answer, scene.now);
         }
         assert!(scene.push(B, 52).is_none() && scene.poll_at(0).is_none());
         let SampleCounts { denied, filled, late, .. } = scene.counts(B);
-        let expected = if out_of_order == OutOfOrder::Allowed { (1, 1, 0) } else { (0, 0, 1) };
         assert_eq!((denied, filled, late), expected);
     }
+}
+
+#[test]
+fn a_late_sample_outlasts_an_outage_of_the_storage() {
+    let mut scene = Scene::new(OutOfOrder::Refused);
+    scene.elect([true, false]);
+    scene.play(&[(A, 64)]);
+    assert!(scene.push(B, 52).is_none());
+    scene.refuse(None, FAILED, 200);
+    let batch = scene.poll_at(300).expect("it is still held");
+    scene.ledger.on_answer(batch, Answer::Stored, scene.now);
+    assert_eq!(scene.counts(B).filled, 1);
 }
 
 #[test]

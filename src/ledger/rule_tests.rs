@@ -141,6 +141,9 @@ impl Pair {
         if samples.clone().any(|it| Some(it.time) == self.refused) {
             return self.ledger.on_answer(batch, Answer::Failed { retry_after: None }, self.now);
         }
+        if batch.is_late_fill {
+            return self.ledger.on_answer(batch, Answer::Rejected, self.now);
+        }
         self.stored.extend(samples.map(|it| (it, self.now)));
         self.ledger.on_answer(batch, Answer::Stored, self.now);
     }
@@ -352,6 +355,7 @@ fn a_lost_round_is_counted_once_however_often_it_comes() {
     });
     for second in [132, 148, 164, 132, 149, 165] {
         pair.push(B, vec![value(7, second)]);
+        pair.tick();
     }
     assert_eq!(pair.filled_and_missed(), (0, 3));
 }

@@ -196,7 +196,7 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     let direct = async |id| {
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
-        send_to_one(core, group, &request, denied_max, to).await
+        send_to_one(core, group, &request, outgoing.is_late_fill(), denied_max, to).await
     };
     let recipients = Recipients::of(core, &config, group, &request);
     let results = recipients.send(Appender::Replay, direct).await;
@@ -259,6 +259,7 @@ async fn send_to_one(
     core: &Core,
     seat: &Arc<GroupState>,
     request: &WriteRequest,
+    is_late_fill: bool,
     denied_max: Millis,
     to: Recipient<'_>,
 ) -> Replayed {
@@ -266,6 +267,7 @@ async fn send_to_one(
     let (key, source) = ((to.id, request.digest()), (to.id, request.source()));
     let unfinished = core.failed_replays.change(group, core.now(), |it| it.unfinished.remove(&key));
     let mut redelivery = unfinished.map_or_else(|| Redelivery::of(request.clone()), |it| it.1);
+    redelivery.set_late_fill(is_late_fill);
     let (tried, now) = (redelivery.try_once(to).await, core.now());
     let is_outage =
         |code| to.denies_own_login(request, code) || is_denial_an_outage(core, seat, request, code);

@@ -34,6 +34,7 @@ pub struct Redelivery {
     unsplittable_count: u32,
     /// The number of 429s that may have been about the burst.
     limited_count: u32,
+    is_late_fill: bool,
     losses: Losses,
 }
 
@@ -93,6 +94,11 @@ impl Redelivery {
         Redelivery { pieces: vec![request], ..Redelivery::default() }
     }
 
+    /// Says whether the samples are a standby's and out of order. Their rejection is then listed as `late`.
+    pub fn set_late_fill(&mut self, is_late_fill: bool) {
+        self.is_late_fill = is_late_fill;
+    }
+
     /// Sends the remaining pieces in order, and stops at the first that must be retried later.
     pub async fn try_once(&mut self, to: Recipient<'_>) -> Result<Losses, FailedAttempt> {
         let bytes_max = to.context.decoded_bytes_max;
@@ -128,7 +134,9 @@ impl Redelivery {
                 _ if is_final && status != Some(WriteStatus::Throttled)
                     || outcome == Outcome::GivenUp =>
                 {
-                    self.on_rejected(&piece, LossCause::Rejected, rejection(), to)
+                    let cause =
+                        if self.is_late_fill { LossCause::Late } else { LossCause::Rejected };
+                    self.on_rejected(&piece, cause, rejection(), to)
                 }
                 (_, Some(error)) if error.is_final() => {
                     let rejection = UndeliverableReason::Unsendable(error);

@@ -127,6 +127,10 @@ impl GroupLedger {
         // A source must not get the 400 for samples that have become late here.
         let may_add_late = places.is_empty()
             && (trigger == Trigger::Poll || self.settings.out_of_order == OutOfOrder::Allowed);
+        let is_late_fill = may_add_late
+            && !with_late.is_empty()
+            && self.settings.out_of_order == OutOfOrder::Refused
+            && !self.sources.is_promoted(self.held[index].source);
         for series in with_late {
             self.advance(
                 series,
@@ -148,7 +152,16 @@ impl GroupLedger {
         self.batches_in_flight += 1;
         let (request, taken_at) = (self.held[index].id, self.outage.taken_at());
         let (is_proof, filtered) = (true, Vec::new());
-        Some(Batch { request, places, index, forwarded: None, taken_at, is_proof, filtered })
+        Some(Batch {
+            request,
+            places,
+            is_late_fill,
+            index,
+            forwarded: None,
+            taken_at,
+            is_proof,
+            filtered,
+        })
     }
 
     /// Returns whether a sample is older than the stored one, and not merely sent out of order by
@@ -357,7 +370,16 @@ impl GroupLedger {
 
     pub fn on_answer(&mut self, batch: Batch, answer: Answer, now: Millis) {
         let is_given_up = self.is_given_up_at_limit(&batch, answer, now);
-        let Batch { index: request, places, forwarded, taken_at, is_proof, filtered, .. } = batch;
+        let Batch {
+            index: request,
+            places,
+            is_late_fill,
+            forwarded,
+            taken_at,
+            is_proof,
+            filtered,
+            ..
+        } = batch;
         self.batches_in_flight -= 1;
         let source = self.held[request].source;
         match forwarded {
@@ -425,6 +447,7 @@ impl GroupLedger {
             match answer {
                 _ if is_filtered(&link) => self.on_decided(link, Answer::Stored, now),
                 Answer::Denied => self.on_denied(link),
+                Answer::Rejected if is_late_fill => self.on_too_late(link, now),
                 _ if is_given_up && !self.sources.is_promoted(source) => {
                     self.give_up(link, GivenUp::Throttled)
                 }

@@ -14,7 +14,7 @@ use crate::ledger::state::link::{Link, SeriesIndex};
 use crate::wire::remote_write::samples::Kind;
 
 impl GroupLedger {
-    /// Settles a sample that is redundant, or too late for the endpoints to accept.
+    /// Settles a sample that is redundant, or older than all that is known of its series.
     pub(super) fn on_covered(&mut self, link: Link, now: Millis) {
         let HeldSample { series, time, kind, .. } = self.held[link];
 
@@ -26,18 +26,6 @@ impl GroupLedger {
         let Some(interval) = rule.interval(link).filter(|_| may_be_lost) else {
             return self.end(link, |counts| counts.covered += 1);
         };
-        // A later sample may still fill the round of a stale marker.
-        if rule.is_late(link)
-            && rule.stored.newest.is_some_and(|it| time + interval.half() < it.time())
-            && !rule.is_seen_later(link, interval)
-        {
-            if !self.gaps.on_lost(series, time, interval) {
-                self.close_round(series, (time, GapKind::Missed), interval, now);
-            }
-            self.table[series].on_lost(time);
-            self.missed.late.add(time, (self.held[link.request].id, link.place));
-            return self.end(link, |counts| counts.late += 1);
-        }
         if let Some(first) = rule.first_stored_after(link, interval) {
             self.gaps.open_initial_gap(series, first, interval, now);
             if self.gaps.on_lost(series, time, interval) {
@@ -48,6 +36,21 @@ impl GroupLedger {
             }
         }
         self.end(link, |counts| counts.covered += 1);
+    }
+
+    /// Settles a standby's late sample that the endpoints have rejected. Its round stays open for the
+    /// promoted source, but no other standby's sample is tried.
+    pub(super) fn on_too_late(&mut self, link: Link, now: Millis) {
+        let HeldSample { series, time, .. } = self.held[link];
+        let rule = self.rule(series, self.table[series].stored());
+        let Some(interval) = rule.interval(link).filter(|_| rule.is_lost_without(link)) else {
+            return self.end(link, |counts| counts.covered += 1);
+        };
+        if !self.gaps.on_lost(series, time, interval) {
+            self.close_round(series, (time, GapKind::Missed), interval, now);
+        }
+        self.table[series].on_lost(time);
+        self.end(link, |counts| counts.late += 1);
     }
 
     /// Records the gap before a value, or the part of a gap that the value fills.

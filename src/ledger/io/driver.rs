@@ -176,6 +176,13 @@ pub struct Outgoing {
     ticket: Ticket,
 }
 
+impl Outgoing {
+    /// See [`Batch::is_late_fill`].
+    pub fn is_late_fill(&self) -> bool {
+        matches!(&self.ticket, Ticket::Held(batch) if batch.is_late_fill)
+    }
+}
+
 /// The origin of an outgoing request, which decides how the response to it is handled.
 #[derive(Debug)]
 enum Ticket {
@@ -284,7 +291,7 @@ struct Reports {
     /// The requests and counts of each source at the last report.
     last: BTreeMap<SourceId, (u64, SampleCounts)>,
     /// The late, throttled, refused and skipped samples since the last report.
-    losses: [Option<NotedLoss>; 4],
+    losses: [Option<NotedLoss>; 3],
     /// The samples that were taken for stored since the last report.
     assumed: Missed,
     undelivered: BTreeMap<GroupId, Undelivered>,

@@ -5,7 +5,6 @@ use crate::ledger::state::held::RequestId;
 /// Discarded samples that are reported to operators as lost, by cause.
 #[derive(Debug, Default)]
 pub struct ListedMisses {
-    pub late: Missed,
     pub throttled: Missed,
     /// A standby's samples that the endpoints kept refusing.
     pub refused: Missed,

@@ -1,8 +1,7 @@
 //! Decides about samples that are older than the newest stored one, or older than the ledger.
 //!
 //! Such a sample is covered, unless it is *late*: the first to arrive for a round in a gap. A late
-//! sample is sent at once if the endpoints accept out-of-order samples or it is the promoted
-//! source's, and is otherwise counted as lost. See also [`TrackedSince`](super::TrackedSince).
+//! sample is sent at once, and the storage decides. See also [`TrackedSince`](super::TrackedSince).
 //!
 //! # Limits
 //!
@@ -48,7 +47,21 @@ impl Rule<'_> {
         let is_backfill = (is_last || is_promoted && is_first_hand) && self.held[link].is_backfill
             || is_own && self.is_before_first(link);
         let is_lacked = self.is_late(link) || is_promoted && self.is_round_lacked(link, newest);
-        (may_fill && is_lacked || is_backfill) && !request.is_own && self.role == LedgerRole::Leads
+        (is_lacked && (may_fill || self.is_lost_without(link)) || is_backfill)
+            && !request.is_own
+            && self.role == LedgerRole::Leads
+    }
+
+    /// Returns whether the storage lacks a round for good unless it takes this sample. Other late
+    /// samples of a standby are not worth an error in the log of a storage that takes none.
+    pub fn is_lost_without(&self, link: Link) -> bool {
+        let Some((newest, interval)) = self.stored.newest.zip(self.interval(link)) else {
+            return false;
+        };
+        // A later sample may still fill the round of a stale marker.
+        self.is_late(link)
+            && self.held[link].time + interval.half() < newest.time()
+            && !self.is_seen_later(link, interval)
     }
 
     /// Returns whether nothing shows that the storage has the round of the promoted source's
@@ -91,7 +104,7 @@ impl Rule<'_> {
     }
 
     /// Returns whether an out-of-order value is the first to arrive for a round in a gap.
-    pub fn is_late(&self, link: Link) -> bool {
+    fn is_late(&self, link: Link) -> bool {
         let sample = self.held[link];
         let newest = self.stored.newest.filter(|it| sample.time < it.time());
         let Some((newest, interval)) = newest.zip(self.interval(link)) else { return false };
@@ -111,7 +124,7 @@ impl Rule<'_> {
 
     /// Returns whether a late value with a timestamp of its own was replaced before a better source's next
     /// scrape. If that source has missed no scrape since, no round is lost.
-    pub fn is_seen_later(&self, link: Link, interval: Interval) -> bool {
+    fn is_seen_later(&self, link: Link, interval: Interval) -> bool {
         let (sample, HeldSample { series, scope, .. }) = (self.held.stamp(link), self.held[link]);
         let gap = self.gaps.gap_containing(series, sample.time(), interval);
         let Some((newest, ([_, next], _))) = self.stored.newest.zip(gap) else { return false };

@@ -181,8 +181,12 @@ impl World {
             points.iter().copied().find(|it| group == Group::Main && self.plan.is_poison(it));
         let mood = if poison.is_some() { Mood::Failing } else { self.mood_of(group) };
         poison.into_iter().for_each(|point| self.on_poison(at, point));
-        self.records[group as usize].on_reached((at, job), mood, self.now);
+        let is_late = self.records[group as usize].late_fills.contains(&(at, job));
+        if !is_late {
+            self.records[group as usize].on_reached((at, job), mood, self.now);
+        }
         let (answer, delay) = match mood {
+            Mood::Well | Mood::Slow if is_late => (Answer::Rejected, self.delay()),
             Mood::Well => (Answer::Stored, self.delay()),
             Mood::Slow => (Answer::Stored, self.plan.dice.between(300, 2500)),
             Mood::Failing => (UNANSWERED, self.delay()),

@@ -54,6 +54,8 @@ pub enum Out {
     Datagram(SocketAddr, Stamp, Vec<u8>),
     /// The samples of a request for the endpoint, which may have to wait for its copy.
     Chosen(Group, u64, Vec<Point>),
+    /// The job has a standby's late samples.
+    LateFill(Group, u64),
     /// The request leaves, after so many milliseconds.
     Job(Group, u64, u64),
     Learned(Group, News),

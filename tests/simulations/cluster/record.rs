@@ -65,6 +65,8 @@ pub struct Record {
     pub stored: BTreeMap<usize, Vec<(Point, u64)>>,
     /// The samples of each job.
     pub jobs: BTreeMap<JobId, Vec<Point>>,
+    /// The jobs of which the endpoint stores nothing, because it takes no late fill.
+    pub late_fills: BTreeSet<JobId>,
     pub processes: BTreeMap<At, Process>,
     pub terms: Vec<Term>,
     /// The place in `terms` of each process that leads.

@@ -87,6 +87,9 @@ impl Node {
         let (number, Job { request, .. }) = (self.number(), &job);
         let group = Group::of(&job.seat.name);
         self.outs.push(Out::Chosen(group, number, read(request.protocol(), request.body())));
+        if job.outgoing.as_ref().is_some_and(Outgoing::is_late_fill) {
+            self.outs.push(Out::LateFill(group, number));
+        }
         let content = RecordContent::sent(request, request.head());
         if !self.record_job(&job, content, Some(Waiter::Job(number))) {
             self.outs.push(Out::Job(group, number, 0));

@@ -454,6 +454,9 @@ impl World {
             Out::Datagram(to, ..) if !self.is_current(to) => {}
             Out::Datagram(to, stamp, payload) => self.post(at.0, place_of(to), stamp, payload),
             Out::Chosen(group, job, points) => self.on_chosen(at, group, job, points),
+            Out::LateFill(group, job) => {
+                _ = self.records[group as usize].late_fills.insert((at, job))
+            }
             Out::Job(group, job, waited) => self.job(at, group, job, waited),
             Out::Learned(group, news) => {
                 if is_traced() {

@@ -48,6 +48,17 @@ impl Reply {
         Reply { answer, fault, is_sent: true }
     }
 
+    /// Returns the reply of a storage that takes no sample out of order.
+    pub fn to_late_fill(self) -> Reply {
+        match self.fault {
+            None | Some(Fault::SeriesLimit | Fault::ThrottlingPart(_)) if self.is_sent => {
+                Reply { answer: Answer::Rejected, fault: None, ..self }
+            }
+            Some(Fault::Mute) => Reply { fault: Some(Fault::Failing), ..self },
+            _ => self,
+        }
+    }
+
     /// Returns whether the storage has a sample of the request now.
     pub fn stores(self, point: &Point, plan: &Plan) -> bool {
         match self.fault {

@@ -546,9 +546,12 @@ impl<'p> World<'p> {
     fn on_reached(&mut self, batch: Batch, tried: Option<Try>, back: u64) {
         let (replica, points) = self.points_of(&batch);
         let reply = Reply::to(replica, &points, self.plan, self.now, &mut self.dice);
+        let reply = if batch.is_late_fill { reply.to_late_fill() } else { reply };
         let (dropped, sent): (Vec<_>, Vec<_>) =
             points.iter().partition(|it| self.plan.filtered.contains(&it.series));
-        self.record.on_reached(replica, &sent, reply, self.plan, self.now);
+        if !batch.is_late_fill || reply.answer != Answer::Rejected {
+            self.record.on_reached(replica, &sent, reply, self.plan, self.now);
+        }
         if tried.is_none() || reply.status() < 429 {
             self.record.on_reached(replica, &dropped, Reply::NOTHING_SENT, self.plan, self.now);
         }

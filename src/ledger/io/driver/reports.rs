@@ -26,7 +26,6 @@ use crate::wire::remote_write::labels::LabelSet;
 use crate::wire::remote_write::series::SeriesId;
 use crate::wire::remote_write::write_request::WriteRequest;
 
-const LATE_MESSAGE: &str = "they came after newer samples of their series were stored";
 const THROTTLED_MESSAGE: &str =
     "the storage answered 429 (rate limit), and their sender does not retry that";
 const REFUSED_MESSAGE: &str = "the storage kept answering 5xx or 429 to these samples of a standby, \
@@ -215,10 +214,9 @@ impl LedgerDriver {
 
     /// Records the samples that were just given up, while their bodies are still available.
     pub(super) fn note_missed(&mut self) {
-        let ListedMisses { late, throttled, refused, skipped, assumed } = self.ledger.take_missed();
+        let ListedMisses { throttled, refused, skipped, assumed } = self.ledger.take_missed();
         self.reports.assumed.add_all(assumed);
         let listed = [
-            (late, LossCause::Late, LATE_MESSAGE),
             (throttled, LossCause::Throttled, THROTTLED_MESSAGE),
             (refused, LossCause::Refused, REFUSED_MESSAGE),
             (skipped, LossCause::Dropped, SKIPPED_MESSAGE),
@@ -317,7 +315,7 @@ mod tests {
     use crate::election::group_state::GroupRegistry;
     use crate::election::group_view::Event;
     use crate::election::source::{GroupName, SourceName, Weight};
-    use crate::ledger::group_ledger::Answer;
+    use crate::ledger::group_ledger::{Answer, LimitKind};
     use crate::ledger::io::body_reader::BodyReader;
     use crate::ledger::io::context::LedgerContext;
     use crate::ledger::io::driver::{IntakeOutcome, Path};
@@ -327,7 +325,7 @@ mod tests {
     use crate::wire::remote_write::v1::{Sample, WriteRequestBuilder};
 
     /// Plays pushes of the sources `a` and `b`: second of arrival, source, series, and the sample's second.
-    /// Returns the example series of each late loss, the newest loss first.
+    /// The storage is at a limit for late samples. Returns the example series of each loss, the newest first.
     fn late_examples(pushes: &[(u64, &str, &str, i64)]) -> Vec<Vec<String>> {
         let context = Arc::new(LedgerContext::for_test(GroupRegistry::new(1, 10)));
         let [a, b] = ["a", "b"].map(|name| {
@@ -367,10 +365,12 @@ mod tests {
                 ledger.on_job_done(job.run(&mut reader), &counters, at.now);
             }
             while let Some(outgoing) = ledger.poll_outgoing(at) {
-                ledger.on_answer(outgoing, Answer::Stored, at);
+                let at_limit = Answer::Throttled { retry_after: None, quota: LimitKind::Series };
+                let answer = if outgoing.is_late_fill() { at_limit } else { Answer::Stored };
+                ledger.on_answer(outgoing, answer, at);
             }
         }
-        let late = context.losses.all().into_iter().filter(|it| it.cause == LossCause::Late);
+        let late = context.losses.all().into_iter().filter(|it| it.cause == LossCause::Throttled);
         late.map(|it| it.examples).collect()
     }
 
