@@ -107,8 +107,6 @@ pub enum Cause {
     Weight,
     /// No source was promoted.
     Empty,
-    /// No longer occurs; kept as a metric label. A source that returns after a gap keeps its seat.
-    Return,
     /// The previous source lagged by more than `--max-lag`.
     Lag,
     /// The previous source lacked too many of a replica's series, see `--min-coverage`.
@@ -126,7 +124,6 @@ impl Cause {
         Cause::Silence,
         Cause::Weight,
         Cause::Empty,
-        Cause::Return,
         Cause::Lag,
         Cause::Coverage,
         Cause::Lead,
@@ -140,7 +137,6 @@ impl Cause {
             Cause::Silence => "silence",
             Cause::Weight => "weight",
             Cause::Empty => "empty",
-            Cause::Return => "return",
             Cause::Lag => "lag",
             Cause::Coverage => "coverage",
             Cause::Lead => "lead",

@@ -67,8 +67,6 @@ counters! {
         "Requests that were forwarded unread: their source is alone in its group, or --merge is off.",
     WindowShrunk = "highlander_hold_window_shrunk_total":
         "Beats at which --hold-memory was four fifths full, so that a group may have held less than --hold-window.",
-    DoubtsForgotten = "highlander_doubts_forgotten_total":
-        "Always 0: samples in doubt are tried until they are answered.",
     HandOvers = "highlander_handovers_total": "Hand-overs in which everything held was sent on.",
     SamplesReplayed = "highlander_handover_samples_replayed_total": "Held samples that were sent on.",
     SamplesSkipped = "highlander_handover_samples_skipped_total":

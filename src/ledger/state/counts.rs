@@ -28,14 +28,12 @@ pub struct SampleCounts {
 
 impl SampleCounts {
     /// Returns the samples that the storage may lack, by the label of their cause.
-    pub fn missed(&self) -> [(&'static str, u64); 8] {
+    pub fn missed(&self) -> [(&'static str, u64); 7] {
         [
             ("rejected", self.rejected),
             ("denied", self.denied),
             ("late", self.late),
             ("throttled", self.throttled),
-            // A series that the promoted source lacks on purpose is no loss. Dashboards may still ask for the label.
-            ("withheld", 0),
             ("before_first", self.before_first),
             ("refused", self.refused),
             ("skipped", self.skipped),
