@@ -304,21 +304,19 @@ tests:
     alert_rule_test:
       - {eval_time: 40m, alertname: HighlanderDeliveryStopped, exp_alerts: []}
 
-  - name: the promoted replica is refused, or an earlier release does not say who is
+  - name: the promoted replica is refused
     interval: 15s
     input_series:
       - {series: 'highlander_faults{kind="refusals",namespace="promoted",job="highlander-nodes",instance="a"}', values: '1x200'}
       - {series: 'highlander_standby_faults{kind="refusals",namespace="promoted",job="highlander-nodes",instance="a"}', values: '0x200'}
       - {series: 'highlander_faults{kind="refusals",namespace="both",job="highlander-nodes",instance="a"}', values: '2x200'}
       - {series: 'highlander_standby_faults{kind="refusals",namespace="both",job="highlander-nodes",instance="a"}', values: '1x200'}
-      - {series: 'highlander_faults{kind="refusals",namespace="earlier",job="highlander-nodes",instance="a"}', values: '1x200'}
     promql_expr_test:
       - expr: count by (alertname, namespace) (ALERTS{alertname="HighlanderDeliveryStopped", alertstate="firing"})
         eval_time: 40m
         exp_samples:
           - {labels: '{alertname="HighlanderDeliveryStopped",namespace="promoted"}', value: 1}
           - {labels: '{alertname="HighlanderDeliveryStopped",namespace="both"}', value: 1}
-          - {labels: '{alertname="HighlanderDeliveryStopped",namespace="earlier"}', value: 1}
 
   - name: a node that leads nothing is stuck, and can't resolve the storage
     interval: 15s

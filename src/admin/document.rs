@@ -17,7 +17,7 @@ pub struct Status {
     pub now: i64,
     pub up: u64,
     pub ready: bool,
-    pub verdict: Option<Mark>,
+    pub verdict: Mark,
     pub wrong: Vec<String>,
     /// The open incidents, the most severe first, and then this node's that have ended.
     pub incidents: Vec<Incident>,

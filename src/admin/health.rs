@@ -135,7 +135,7 @@ pub fn storages(
         }
         let seen = || reports().flat_map(|it| &it.storages).filter(|it| it.name == *name);
         let has_senders = |it: &Report| it.replicas_up > 0;
-        // The leader may be of an earlier release, or have another name for the storage.
+        // The leader may have another name for the storage.
         let is_untold = |it: &Report| it.storages.iter().all(|it| it.name != *name);
         if seen().any(|it| it.is_tried) || reports().any(|it| has_senders(it) && is_untold(it)) {
             return Component::up(
@@ -199,7 +199,11 @@ mod tests {
     fn a_storage_is_up_since_the_last_outage_that_any_node_has_seen() {
         assert_eq!(row(Some((true, Some(500)))), ("up".into(), Some(500), String::new()));
         assert_eq!(row(Some((true, None))), ("up".into(), Some(100), String::new()));
-        assert_eq!(row(None), ("up".into(), Some(100), String::new()), "an earlier release leads");
+        assert_eq!(
+            row(None),
+            ("up".into(), Some(100), String::new()),
+            "the leader has another name for it"
+        );
     }
 
     #[test]

@@ -181,7 +181,6 @@ impl document::Incident {
     /// Lets the offered command reach its node in another way.
     pub fn redirect(&mut self, reach: Reach) {
         let Some(command) = &mut self.command else { return };
-        // The command of an earlier release names no node.
         let flags = self.ctl.as_ref().map(Reach::flags).unwrap_or_default();
         *command = command.strip_suffix(&flags).unwrap_or(command).to_owned() + &reach.flags();
         self.ctl = Some(reach);

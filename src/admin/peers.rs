@@ -20,7 +20,7 @@ use crate::incidents::kind::Kind;
 
 /// The interval at which a node sends its status report to the other nodes.
 pub const REPORT_EVERY: Millis = Millis(2_000);
-/// A node that has sent no report for this long runs an earlier release, or is hung.
+/// A node that has sent no report for this long is hung.
 const REPORT_TIMEOUT: Millis = Millis(5 * REPORT_EVERY.0);
 /// The keys of a report's lists. At most `ITEMS_MAX` items of each are sent.
 const REPORT_LIST_KEYS: [&str; 6] = ["faults", "targets", "notes", "news", "replicas", "storages"];
@@ -202,7 +202,7 @@ impl Peers {
 /// Lists the storages that a report has as down, each with the start of its outage.
 fn outages(report: &Report) -> Vec<(String, UnixMillis)> {
     let of_storages = report.faults.iter().filter(|it| it.kind == Kind::Endpoint.name());
-    let incidents = of_storages.filter_map(|it| it.incident.as_ref());
+    let incidents = of_storages.map(|it| &it.incident);
     let down = incidents.filter(|it| is_outage(it.problem.as_deref()));
     down.map(|it| (it.name.clone(), UnixMillis(it.start))).collect()
 }
@@ -252,7 +252,7 @@ mod tests {
         peers.on_report_piece(node(2), json!({ "head": { "ending": true } }), REPORT_TIMEOUT);
         assert!(with_members(peers, &[3, 4]).is_empty(), "its successor came first");
         peers.on_members(&[3, 4, 5].map(node), REPORT_TIMEOUT.times(2), UnixMillis(0));
-        assert!(with_members(peers, &[4, 5]).is_empty(), "an earlier release says no goodbye");
+        assert!(with_members(peers, &[4, 5]).is_empty(), "a node that is killed says no goodbye");
     }
 
     #[test]

@@ -69,7 +69,7 @@ pub fn document(state: &AdminState) -> String {
         now: now.0,
         up: state.clock.now().0,
         ready: state.unready_reasons().is_empty(),
-        verdict: Some(verdict_json(&open, past)),
+        verdict: verdict_json(&open, past),
         wrong: incidents::fault_lines(&open),
         incidents: [incidents::shown(&open), ended].concat(),
         health,

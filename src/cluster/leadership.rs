@@ -240,7 +240,7 @@ impl Leadership {
                 {
                     group.yields_until = group.yields_until.max(now.after(CLAIM_TIMEOUT));
                 }
-                // The new leader may run an older release that announces no progress or seats.
+                // The new leader announces its own progress and seats.
                 group.progress = None;
                 group.seats.clear();
                 group.status = Some(status);

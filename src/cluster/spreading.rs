@@ -3,8 +3,6 @@
 //! A node that has been well for a while announces that it has room. A leader moves each group to
 //! the first such node in the group's rendezvous order, unless it comes before that node itself.
 //! All nodes know the same order, so a group never moves back and forth.
-//!
-//! A node of an earlier release announces nothing, and so gets no group in this way.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -46,14 +46,8 @@ pub fn status_text(status: &Status, shows_all: bool, login: &str) -> String {
 
 /// Appends the verdict, the open incidents, and whether anything is missing.
 fn headline(status: &Status, out: &mut String) {
-    let Status { now, missing, verdict, wrong, incidents, cluster, .. } = status;
-    match verdict {
-        Some(verdict) => line("", &verdict.text, out),
-        // A node of an earlier release has no verdict, or no incidents.
-        None if wrong.is_empty() => out.push_str("all is well\n"),
-        None => {}
-    }
-    wrong.iter().filter(|_| incidents.is_empty()).for_each(|it| line("wrong: ", it, out));
+    let Status { now, missing, verdict, incidents, cluster, .. } = status;
+    line("", &verdict.text, out);
     for it in incidents.iter().filter(|it| it.end.is_none()) {
         let node = it.node.as_ref().map(|node| format!("on node {node}: ")).unwrap_or_default();
         // A note of lost samples is about a time in the past, which its text names.
@@ -347,7 +341,7 @@ fn table<const N: usize>(
     }
 }
 
-/// Appends a node's text as a line, unless it is empty, as the fields are that an earlier release lacks.
+/// Appends a node's text as a line, unless it is empty.
 fn line(start: &str, text: &str, out: &mut String) {
     if !text.is_empty() {
         let _ = writeln!(out, "{start}{}", plain(text));

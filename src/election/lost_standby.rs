@@ -7,7 +7,7 @@
 //!
 //! If a replica dies together with the leader, the next leader knows of it only from its copies. Without
 //! those, only the alert `HighlanderNoStandby` shows the loss, or a node that has led before reports it from
-//! the last request that it saw itself. A leader of 1.2.0 copies nothing of a standby that is always behind.
+//! the last request that it saw itself.
 //! If three sources end one after the other, the first is never reported.
 
 use std::collections::{BTreeMap, BTreeSet};

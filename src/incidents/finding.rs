@@ -224,7 +224,7 @@ impl Finding {
     }
 }
 
-/// Joins the parts of an incident. A node of an earlier release has its remedy in `text`.
+/// Joins the parts of an incident.
 pub fn line(text: &str, remedy: &str, command: Option<&str>) -> String {
     let stop = if text.ends_with(['.', '?']) { "" } else { "." };
     match (remedy, command) {

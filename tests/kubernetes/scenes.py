@@ -1,7 +1,7 @@
 """The scenes: things that an operator or a failure does to the pods, in the order of a whole run.
 
 A scene starts with two ready pods under load and leaves them so, unless it `installs` by itself.
-It may return a remark for the table. Scenes that need 1.1.0 have names that begin with `upgrade`.
+It may return a remark for the table. Scenes that need 1.3.0 have names that begin with `upgrade`.
 """
 import base64
 import collections
@@ -267,7 +267,7 @@ def add_disk(stage):
 
 @scene(installs=True)
 def upgrade(stage):
-    """From the chart and image of 1.1.0, whose values lack every key that was added since."""
+    """From the chart and image of 1.3.0, whose values lack every key that was added since."""
     stage.install_before("--set podAntiAffinity=soft")
     wait_ready()
     stage.start_senders()
@@ -276,21 +276,6 @@ def upgrade(stage):
     before = show(version)
     stage.upgrade("--set image.repository=highlander")
     require(show(version) != before, "the pods still run the earlier program")
-
-
-@scene(installs=True, missing=1, doubled=1, reordered=1)
-def upgrade_pending(stage):
-    """The defaults of 1.1.0 leave a pod pending on one machine. The manual has the way out."""
-    # The only running pod need not wait 40 s for a peer that never comes.
-    stage.install_before("--set config.cluster_settle=5s")
-    wait("one pod is ready", lambda: any(map(is_ready, pods())))
-    stage.start_senders()
-    old = uids()
-    sh(f"helm upgrade highlander {stage.chart} --reuse-values --set podAntiAffinity=auto "
-       "--set image.repository=highlander,config.cluster_settle=40s")
-    for name in PODS:
-        sh(f"kubectl -n monitoring delete pod {name}")
-    wait_ready(replaced=old)
 
 
 @scene(installs=True)

@@ -64,7 +64,7 @@ class Stage:
         sh(f"helm install highlander {chart or self.chart} -f values.yaml {flags}")
 
     def install_before(self, flags=""):
-        """Installs 1.1.0. Its image gets another name, because both versions may be equal."""
+        """Installs 1.3.0. Its image gets another name, because both versions may be equal."""
         chart = import_release(self.before, "highlander-before")
         self.install(f"--set image.repository=highlander-before {flags}", chart)
 

@@ -205,7 +205,7 @@ impl PendingTransfer {
                 self.stage = TransferStage::Sending(node, transfer);
             }
             (None, Some(_)) if now.since(self.began) < ANNOUNCEMENT_TIMEOUT => {}
-            // A node of an older release accepts no transfer, and relies on the journal copies.
+            // A node that has announced no address relies on the journal copies.
             _ => self.offer(name, first, member, now),
         }
         if let TransferStage::Sending(node, _) | TransferStage::OfferedUntil(node, _) = self.stage {

@@ -118,9 +118,7 @@ impl Intent {
         };
         let agent = String::from_utf8_lossy(first(head, b"user-agent").unwrap_or_default());
         let is_probe = PROBE_AGENTS.iter().any(|it| agent.to_ascii_lowercase().contains(it));
-        // A node of an earlier release relays reads, and has removed their parameters.
-        let is_of_source = has_own_parameter(head.target) || head.relay_token.is_some();
-        match is_query && !is_probe && !is_of_source {
+        match is_query && !is_probe && !has_own_parameter(head.target) {
             true => Intent::Query,
             false => Intent::Read,
         }

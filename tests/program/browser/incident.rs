@@ -71,7 +71,7 @@ impl Operator {
         let deadline = Instant::now() + patience;
         let status = loop {
             let status = self.status();
-            let shown = status.verdict.clone().unwrap_or_default();
+            let shown = status.verdict.clone();
             if shown.severity == severity && shown.text.starts_with(verdict) {
                 break status;
             }
