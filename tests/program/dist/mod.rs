@@ -169,8 +169,10 @@ fn the_list_of_metrics_has_each_one_of_the_program_and_no_other() {
 fn alerts_and_pages_name_metrics_that_there_are() {
     let shown = shown();
     let shown = words(&shown, "highlander_");
+    // The changelog also names metrics that are gone.
     let pages = crate::links::pages(&root())
         .into_iter()
+        .filter(|page| !page.ends_with("CHANGELOG.md"))
         .map(|page| fs::read_to_string(page).expect("a page"));
     let rules = read("dist/alerts.yml") + &pages.collect::<String>();
     let asked = metrics(&rules);
