@@ -273,7 +273,7 @@ impl Rule<'_> {
             .filter(|other| !self.series.newest_of(*other).is_some_and(agrees));
         let wait = |other: Slot| {
             // Queries would see this series beside the standby's form of it, which is filled in sooner.
-            let until = self.last_value_lacked_by(link, other).unwrap_or(until);
+            let until = self.round_lacked_by(link, other).unwrap_or(until);
             let awaited = (other, required_watermark(until, interval_ms));
             self.wait_unless_passed(link, awaited, self.due(link, interval), now)
         };
@@ -288,14 +288,15 @@ impl Rule<'_> {
             && newest.map_or(!self.series.has_all_senders(), |it| it.time() < time)
     }
 
-    /// Returns the time of the last stored value, if another source has scraped that round without the series.
-    fn last_value_lacked_by(&self, link: Link, other: Slot) -> Option<i64> {
+    /// Returns the end of the last stored round, if another source has scraped that without the series.
+    /// A series' first round shows nothing, since it may have begun between the two scrapes.
+    fn round_lacked_by(&self, link: Link, other: Slot) -> Option<i64> {
         let (last, interval) = self.stored.value_time.zip(self.interval(link))?;
-        let from = last - interval.gap;
-        let is_lacked = self.is_unsent_since(other, from)
-            && self.series.known_since()? <= from
-            && self.targets.is_whole(self.held[link].scope, other, [from, last], interval);
-        is_lacked.then_some(last)
+        let end = last + interval.half();
+        let is_lacked = self.is_unsent_since(other, last - interval.gap)
+            && self.series.known_since()? < last
+            && self.targets.is_whole(self.held[link].scope, other, [end; 2], interval);
+        is_lacked.then_some(end)
     }
 
     /// Holds a series that comes back after failed scrapes, which were filled in without it.
