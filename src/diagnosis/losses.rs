@@ -61,9 +61,10 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
             ("turned away", "Correct that sender's remote_write settings, or Highlander's.")
         }
         LossCause::Invalid => ("dropped as invalid", "Fix or drop these series in Prometheus."),
-        LossCause::Late => {
-            ("too late to be stored", "If a standby lags, find out why, or raise --hold-window.")
-        }
+        LossCause::Late => (
+            "too late to be stored",
+            "Find out why the standby was behind. Give the storage an out-of-order window, or raise --hold-window.",
+        ),
         LossCause::Refused => {
             ("given up", "Drop these series at the standby, or let the storage accept them.")
         }
