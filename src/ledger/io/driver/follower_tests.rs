@@ -89,6 +89,23 @@ fn a_failed_transfer_keeps_what_is_covered_meanwhile_for_one_window() {
 }
 
 #[test]
+fn a_request_of_an_earlier_process_keeps_its_record_for_as_long_as_it_is_held() {
+    let (name, address) = (SourceName::Named((*b"a").into()), ([10, 0, 0, 1], 1));
+    let context = LedgerContext::for_test(GroupRegistry::new(1, 10));
+    let attached = context.groups.attach(&GroupName::default(), &name, Weight(0), address.into());
+    let (group, source) = attached.expect("there is room");
+    source.on_remote_write();
+    group.on_event(Event::LeadLost(NodeRole::LeaderUnknown), Millis(0));
+    let mut ledger = LedgerDriver::new(group.clone(), Arc::new(context), Arc::default());
+    let (request, reading) = request_of(0..SERIES);
+    let held = (&Inherited::Held(request), inherited::RecordOrigin::HoldDir);
+    ledger.on_inherited(&source, held, reading, Moment { unix_now: at(10).unix_now, ..at(500) });
+    ledger.on_tick(&Counters::with_endpoint_count(1), at(501));
+    let marks = [&group.marks.recorded_since, &group.marks.held_since];
+    assert_eq!(marks.map(|it| it.time()), [at(10).unix_now; 2]);
+}
+
+#[test]
 fn a_group_without_sources_keeps_its_held_requests_while_nobody_leads() {
     for (role, is_forgotten) in [(NodeRole::Mirror, true), (NodeRole::LeaderUnknown, false)] {
         let mut ledger = mirror();

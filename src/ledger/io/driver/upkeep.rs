@@ -415,8 +415,11 @@ impl LedgerDriver {
     /// Publishes the ledger's status, low mark and progress for other threads.
     fn publish(&mut self, at: Moment) {
         let arrivals = self.bodies.values().take(1).chain(self.unread.iter().take(2));
-        let held_since = arrivals.map(|body| body.arrived).min();
-        let (marks, since) = (&self.group.marks, at.unix_at(held_since.unwrap_or(at.now)));
+        let held_since = arrivals.clone().map(|body| body.arrived).min();
+        // A request from the hold directory is as old as its record, which must stay there.
+        let recorded = arrivals.map(|body| body.recorded);
+        let since = recorded.fold(at.unix_at(held_since.unwrap_or(at.now)), UnixMillis::min);
+        let marks = &self.group.marks;
         marks.held_since.set(since);
         marks.recorded_since.set(since.min(at.unix_now.before(self.ledger.settings.hold_window)));
         let leads = self.ledger.role() != LedgerRole::Follows;
