@@ -185,7 +185,7 @@ fn a_series_that_only_the_standby_has_comes_with_a_filled_scrape_and_is_ended_af
             _ => pair.push(0, round, &[("old", 1.0), ("up", 1.0)]),
         }
         pair.push(1, round, &[("renamed", 1.0), ("up", 1.0)]);
-        pair.stored("renamed").last().is_some_and(|it| it.2 == -1.0)
+        pair.stored("renamed").last().is_some_and(|it| it.2 == -1.0) && pair.stored("old").len() > 7
     });
     let rounds = Vec::from_iter(pair.stored("renamed").iter().map(|it| (it.0, it.2)));
     assert_eq!(rounds, [(6, 1.0), (6, -1.0)]);
