@@ -201,7 +201,7 @@ fn every_cause_is_counted_by_itself() {
         (0..=place).for_each(|_| groups.add_promotion(*cause));
     }
     let counts: Vec<u64> = Cause::ALL.iter().map(|cause| groups.promotions(*cause)).collect();
-    assert_eq!(counts, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    assert_eq!(counts, [1, 2, 3, 4, 5, 6, 7, 8]);
 }
 
 #[test]

@@ -179,7 +179,10 @@ fn a_fill_under_other_labels_shows_no_query_both_forms_and_ends_when_the_promote
                 _ if own % interval != 0 => Vec::new(),
                 (A, 13) => vec![marker(OLD, second), down(second)],
                 (A, round) if (13..back).contains(&round) => vec![down(second)],
-                (B, 11) if back == 20 => vec![marker(NEW, second), down(second)],
+                // The standby has failed too, a round before the promoted source's last good scrape.
+                (B, _) if back == 20 && (second + interval / 2) / interval == 11 => {
+                    vec![marker(NEW, second), down(second)]
+                }
                 (B, ..EVENT) | (A, _) => scrape(false, second),
                 // A reload ends the old form with a marker, and a restart without one.
                 (B, EVENT) if back != 15 => {
