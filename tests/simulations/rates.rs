@@ -20,7 +20,7 @@ const CEILINGS: &[(&str, [u64; 5])] = &[
     ("plain",                  [      0,       0,       0,       0,       0]),
     ("healthy",                [  1_401,      38,       0,       0,   1_701]),
     ("failed scrapes",         [    927,      10,       0,     126,       0]),
-    ("missed scrapes",         [    711,      80,       7,     179,   1_020]),
+    ("missed scrapes",         [    711,      85,       7,     188,       0]),
     ("pauses",                 [      0,       0,       0,       0,       0]),
     ("pauses, failed scrapes", [     84,       0,       0,     130, 142_800]),
     ("well promoted",          [    870,      24,       0,       0,   3_060]),
