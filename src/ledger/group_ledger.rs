@@ -10,6 +10,7 @@
 
 mod admission;
 mod beginning;
+mod coverage;
 mod deadlines;
 mod decision_cache;
 mod dispatch;

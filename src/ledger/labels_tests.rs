@@ -159,6 +159,23 @@ fn rule_results_that_the_promoted_source_has_ended_do_not_count_as_series_that_i
 }
 
 #[test]
+fn a_source_lacks_series_only_after_two_failed_scrapes_and_until_it_is_back() {
+    for (failed, expected) in [(8..9, vec![]), (8..10, vec![]), (8..13, vec![11, 12])] {
+        let mut lacking = Vec::new();
+        play(|ledger, source, round, second| {
+            lacking.extend((source == B && ledger.lacks_series_now(A, B)).then_some(round));
+            assert!(!ledger.lacks_series_now(B, A));
+            match source == A && failed.contains(&round) {
+                true if round > failed.start => vec![down(second)],
+                true => (20..30).map(|it| marker(it, second)).chain([down(second)]).collect(),
+                false => (20..30).chain([UP]).map(|it| value(it, second)).collect(),
+            }
+        });
+        assert_eq!(lacking, expected);
+    }
+}
+
+#[test]
 fn a_pair_counts_as_newly_labelled_until_ten_minutes_after_the_labels_have_last_differed() {
     for (changed, expected) in [([EVENT, 24], true), ([24, EVENT], true), ([99, 99], false)] {
         let mut pair = play(|_, source, round, second| {

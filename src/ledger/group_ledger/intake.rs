@@ -21,7 +21,7 @@ use crate::ledger::state::overlap::OverlapCount;
 use crate::ledger::state::progress::Tail;
 use crate::ledger::state::retries::{Fingerprint, Retry};
 use crate::ledger::state::series::Stamp;
-use crate::ledger::state::sources::{Slot, Source, required_watermark};
+use crate::ledger::state::sources::{Slot, Source};
 use crate::ledger::state::targets::Scope;
 use crate::wire::remote_write::samples::{Kind, Role, Sample};
 
@@ -666,14 +666,8 @@ impl GroupLedger {
             let reached = self.sources[own].reached.max(sample.time()).min(self.present);
             OverlapCount::new(now, Millis(self.present.abs_diff(reached)))
         });
-        // A source that is behind, silent or refused still counts as sending its series.
         let sends = |it: &Stamp| {
-            let other = &self.sources[it.source()];
-            let watermark = other.watermark().unwrap_or(i64::MIN).min(other.taken_until);
-            it.source() != own
-                && !it.is_marker()
-                && required_watermark(it.time() + 2 * interval.gap, interval.ms)
-                    >= sample.time().min(watermark)
+            it.source() != own && !it.is_marker() && self.is_recent(*it, interval, sample.time())
         };
         overlap.on_sample(
             interval,

@@ -148,6 +148,8 @@ impl Placement {
                 // After a new external label, the other one seems to send its old series for two more rounds.
                 && self.overlap_counts.get(&other).is_some_and(|it| it.has_any_with(id))
                 && ![id, other].into_iter().any(|it| ledger.is_newly_labelled(it))
+                // A hand-over for a lack that is over gains nothing.
+                && (!seat.view().is_promoted(id) || ledger.lacks_series_now(id, other))
         };
         let mut others =
             replicas.map(|(_, it)| it.id).filter(|it| *it != id && ranking.is_live(*it));
