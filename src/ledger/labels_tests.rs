@@ -217,6 +217,14 @@ fn a_fill_under_other_labels_shows_no_query_both_forms_and_ends_when_the_promote
             };
             assert!(!(is_seen(OLD) && is_seen(NEW)), "{scene}: at {now}");
         }
+        for time in pair.stored.iter().map(|it| it.0.time) {
+            let is_seen = |series| {
+                let last =
+                    pair.stored.iter().rfind(|it| it.0.series.0 == series && it.0.time <= time);
+                last.is_some_and(|it| it.0.kind == Kind::Value)
+            };
+            assert!(!(is_seen(OLD) && is_seen(NEW)), "{scene}: in the history at {time:?}");
+        }
         let stored = pair.stored.iter().map(|it| it.0).filter(|it| it.series.0 == NEW);
         let marker = stored.clone().next_back().expect("the scrapes are filled in");
         assert!(stored.count() as i64 > back - 13, "{scene}: each failed scrape is filled in");

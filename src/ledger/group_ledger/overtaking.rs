@@ -164,6 +164,8 @@ impl GroupLedger {
             Next::Goes(link, ..) => chain
                 .take_while(|it| *it != link)
                 .find(|it| self.is_due(*it, stored) && !self.is_replaced(*it, link, stored)),
+            // An earlier stale marker takes its place.
+            Next::Passed { link, ends: Some(_), .. } if self.held.stamp(link).is_marker() => None,
             Next::Passed { link, .. } => Some(link).filter(|it| self.is_due(*it, stored)),
             Next::Nothing => chain.find(|it| self.is_due(*it, stored)),
             Next::Waits { .. } => {

@@ -23,21 +23,40 @@ use crate::ledger::rule::reason::Reason;
 use crate::ledger::state::held::HeldSample;
 use crate::ledger::state::link::Link;
 use crate::ledger::state::pairing::has_up_at;
-use crate::ledger::state::scrapes::Scrapes;
+use crate::ledger::state::scrapes::{ScrapeLog, Scrapes};
 use crate::ledger::state::series::Stamp;
 use crate::ledger::state::sources::Slot;
 use crate::wire::remote_write::samples::Kind;
 
 impl Rule<'_> {
-    /// Passes a standby's value if a better source has its target under other labels.
+    /// Passes a standby's value if a better source has its target under other labels, and moves a
+    /// stale marker to where the standby's form begins.
     pub(super) fn next_by_labels(&self, link: Link) -> Verdict {
         let HeldSample { time, kind, .. } = self.held[link];
-        let better = self.better_sources(link).next().filter(|_| kind != Kind::StaleMarker);
+        if kind == Kind::StaleMarker {
+            let passed = |time| Next::Passed { link, ends: Some(time), reason: Reason::Covered };
+            return self.fill_before_marker(link).map_or(Abstains, |it| Decides(passed(it - 1)));
+        }
+        let better = self.better_sources(link).next();
         let Some(better) = better.filter(|it| self.has_other_labels(link, *it)) else {
             return Abstains;
         };
         let open = self.stored.newest.filter(|it| !it.is_marker() && it.source() != better);
         Decides(Next::Passed { link, ends: open.map(|_| time), reason: Reason::OtherLabels })
+    }
+
+    /// Returns the time of a standby's scrape that fills in the promoted source's failed one, if it is
+    /// the earlier of the two and lacks the series. The series has to end there, or the history would
+    /// have it beside the standby's form until the failed scrape's stale marker.
+    fn fill_before_marker(&self, link: Link) -> Option<i64> {
+        let (marker, scope) = (self.held.stamp(link), self.held[link].scope);
+        let (own, time) = (marker.source(), marker.time());
+        (self.sources.is_promoted(own) && !self.held[link.request].is_own).then_some(())?;
+        let has_failed = |it: &ScrapeLog| it.scrape_at(time) == Some(Kind::Down);
+        let up = self.targets.ups(scope).find(|it| it.log(own).is_some_and(has_failed))?;
+        self.others(own).find_map(|other| {
+            up.log(other)?.good_scrape_in(self.round_lacked_by(link, other)? + 1..time)
+        })
     }
 
     /// Returns whether a better source has the target of a standby's value under other labels.

@@ -290,7 +290,7 @@ impl Rule<'_> {
 
     /// Returns the end of the last stored round, if another source has scraped that without the series.
     /// A series' first round shows nothing, since it may have begun between the two scrapes.
-    fn round_lacked_by(&self, link: Link, other: Slot) -> Option<i64> {
+    pub(super) fn round_lacked_by(&self, link: Link, other: Slot) -> Option<i64> {
         let (last, interval) = self.stored.value_time.zip(self.interval(link))?;
         let end = last + interval.half();
         let is_lacked = self.is_unsent_since(other, last - interval.gap)
@@ -505,7 +505,7 @@ impl Rule<'_> {
 
     /// Returns the other live sources that share the seat of `own`, or have sent the series. May
     /// contain duplicates.
-    fn others(&self, own: Slot) -> impl Iterator<Item = Slot> {
+    pub(super) fn others(&self, own: Slot) -> impl Iterator<Item = Slot> {
         let senders = self.series.newest().map(Stamp::source);
         let senders = senders.filter(move |other| *other != own && self.sources[*other].is_live);
         self.sources[own].replicas.iter().copied().chain(senders)

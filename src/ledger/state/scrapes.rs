@@ -344,6 +344,11 @@ impl ScrapeLog {
         self.recent.iter().find(|it| it.0 == time).map(|it| it.1)
     }
 
+    /// Returns the time of the last recent scrape in this range that was good.
+    pub fn good_scrape_in(&self, times: std::ops::Range<i64>) -> Option<i64> {
+        self.recent.iter().find(|it| it.1 == Kind::Value && times.contains(&it.0)).map(|it| it.0)
+    }
+
     /// Returns whether a scrape at this time would be among the recent ones.
     pub fn remembers(&self, time: i64) -> bool {
         (self.recent[RECENT_MAX - 1].0..=self.newest().0).contains(&time)
