@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::incidents::finding::Reach;
+use crate::incidents::shown::ShownIncident;
 
 /// The whole document.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub struct Status {
     pub verdict: Mark,
     pub wrong: Vec<String>,
     /// The open incidents, the most severe first, and then this node's that have ended.
-    pub incidents: Vec<Incident>,
+    pub incidents: Vec<ShownIncident>,
     pub health: Health,
     pub notes: Vec<String>,
     pub missing: Missing,
@@ -43,39 +43,6 @@ pub struct Status {
 pub struct Mark {
     pub severity: String,
     pub text: String,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Incident {
-    pub kind: String,
-    pub severity: String,
-    pub tenant: Option<String>,
-    pub group: Option<String>,
-    pub name: String,
-    pub title: String,
-    /// The title without the group.
-    pub label: String,
-    pub text: String,
-    pub remedy: String,
-    pub command: Option<String>,
-    /// The last flags of `command`.
-    pub ctl: Option<Reach>,
-    /// Incidents with the same problem have one cause.
-    pub problem: Option<String>,
-    /// Only this node's metrics need it.
-    #[serde(skip)]
-    pub is_of_standbys: bool,
-    pub start: i64,
-    pub end: Option<i64>,
-    pub times: u32,
-    /// When it began for the last of several times.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub recurred: Option<i64>,
-    /// It is not the case now, and stays open because it keeps coming back.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub paused: bool,
-    pub node: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 
-use crate::admin::document::{Component, Incident};
+use crate::admin::document::Component;
 use crate::admin::report::{Report, ReportedStorage};
 use crate::admin::state::{AdminState, source_name};
 use crate::election::group_view::NodeRole;
 use crate::incidents::finding::UNCONFIRMED;
 use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::shown::ShownIncident;
 use crate::runtime::metrics::AnswerClass;
 use crate::upstream::endpoint::Endpoint;
 
@@ -31,7 +32,7 @@ impl Component {
         }
     }
 
-    fn unwell(state: &str, incident: &Incident) -> Component {
+    fn unwell(state: &str, incident: &ShownIncident) -> Component {
         Component {
             name: incident.name.clone(),
             tenant: incident.tenant.clone().unwrap_or_default(),
@@ -45,7 +46,7 @@ impl Component {
 }
 
 /// Returns the number of replicas that are up in the groups that this node leads, and lists a few.
-pub fn replicas_up(state: &AdminState, open: &[Incident]) -> (u64, Vec<Component>) {
+pub fn replicas_up(state: &AdminState, open: &[ShownIncident]) -> (u64, Vec<Component>) {
     let (now, mut all) = (state.clock.now(), Vec::new());
     let (began, peers) = (state.clock.unix_now().before(now), state.peers.load());
     let was_down_after = |replica: &Component, time: i64| {
@@ -78,7 +79,7 @@ pub fn replicas_up(state: &AdminState, open: &[Incident]) -> (u64, Vec<Component
     (all.len() as u64, if all.len() > REPLICAS_LISTED_MAX { Vec::new() } else { all })
 }
 
-fn replicas_down(open: &[Incident]) -> Vec<Component> {
+fn replicas_down(open: &[ShownIncident]) -> Vec<Component> {
     let down = open.iter().filter(|it| it.is_present(Kind::LostStandby) && !it.name.is_empty());
     down.map(|it| Component::unwell("down", it)).collect()
 }
@@ -86,7 +87,7 @@ fn replicas_down(open: &[Incident]) -> Vec<Component> {
 /// Lists the replicas of the whole cluster, those that are down first.
 pub fn replicas<'r>(
     reports: impl Iterator<Item = &'r Report>,
-    open: &[Incident],
+    open: &[ShownIncident],
 ) -> Vec<Component> {
     let reports = Vec::from_iter(reports);
     let are_few =
@@ -102,7 +103,7 @@ pub fn replicas<'r>(
     replicas_down(open).into_iter().take(REPLICAS_LISTED_MAX).chain(up).collect()
 }
 
-fn is_fault_of(storage: &str, incident: &Incident) -> bool {
+fn is_fault_of(storage: &str, incident: &ShownIncident) -> bool {
     matches!(Kind::named(&incident.kind), Some(Kind::Endpoint | Kind::NoAddress))
         && incident.name == storage
         && incident.is_fault()
@@ -123,7 +124,7 @@ pub fn reported_storages(state: &AdminState) -> Vec<ReportedStorage> {
 pub fn storages(
     own: &Report,
     others: &[(SocketAddr, Report)],
-    open: &[Incident],
+    open: &[ShownIncident],
 ) -> Vec<Component> {
     let reports = || [own].into_iter().chain(others.iter().map(|it| &it.1));
     let one = |ReportedStorage { name, .. }: &ReportedStorage| {
@@ -156,7 +157,7 @@ pub fn storages(
 
 pub fn nodes(
     state: &AdminState,
-    open: &[Incident],
+    open: &[ShownIncident],
     others: &[(SocketAddr, Report)],
 ) -> Vec<Component> {
     let gone = open
@@ -212,8 +213,13 @@ mod tests {
         let own = Report { storages: vec![storage], ..Report::default() };
         let (kind, label) =
             (Kind::Endpoint.name().into(), "storage 's' was down again and again".into());
-        let open =
-            [Incident { kind, label, name: "s".into(), paused: true, ..Incident::default() }];
+        let open = [ShownIncident {
+            kind,
+            label,
+            name: "s".into(),
+            paused: true,
+            ..ShownIncident::default()
+        }];
         assert_eq!(storages(&own, &[], &open)[0].state, "down again and again");
     }
 

@@ -8,6 +8,7 @@ use crate::base::time::UnixMillis;
 use crate::diagnosis::losses::{is_repairable, words};
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss_list::{GroupLabels, Loss};
+use crate::incidents::shown::ShownIncident;
 use crate::incidents::tracker::QUIET;
 
 pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
@@ -19,8 +20,8 @@ pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
 }
 
 /// Returns whether a loss is the one that an open incident, of any node, is about.
-pub fn is_present(loss: &Loss, open: &[document::Incident], now: UnixMillis) -> bool {
-    let is_its = |it: &document::Incident| {
+pub fn is_present(loss: &Loss, open: &[ShownIncident], now: UnixMillis) -> bool {
+    let is_its = |it: &ShownIncident| {
         it.kind == Kind::SamplesLost.name()
             && it.severity != Severity::Note.name()
             && it.tenant.as_ref().zip(it.group.as_ref())

@@ -2,18 +2,19 @@
 
 use std::cmp::Reverse;
 
-use crate::admin::document::{Incident, Mark};
+use crate::admin::document::Mark;
 use crate::admin::overview::mark;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
 use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::shown::ShownIncident;
 
 /// Returns the marks, the worst first. `open` are the group's incidents, and `leaderless` is the
 /// severity of the one for all groups without a leader.
 pub fn of(
     group: &GroupState,
-    open: &[&Incident],
+    open: &[&ShownIncident],
     leaderless: Severity,
     is_failing_over: bool,
     now: Millis,

@@ -55,6 +55,7 @@ use crate::base::limits::{
 use crate::base::text::plain;
 use crate::base::time::Millis;
 use crate::incidents::finding::Finding;
+use crate::incidents::shown::fault_lines;
 use crate::runtime::clock::unix_now;
 use crate::runtime::log::Log;
 use crate::upstream::endpoint::LogRateLimit;
@@ -494,8 +495,7 @@ fn ready_page(state: &AdminState) -> Page {
     if !reasons.is_empty() {
         return health_page(&reasons, "");
     }
-    let lines =
-        [vec!["ready".to_owned()], incidents::fault_lines(&state.open_incidents())].concat();
+    let lines = [vec!["ready".to_owned()], fault_lines(&state.open_incidents())].concat();
     Page::text(PageStatus::Ok, &(lines.join("\n") + "\n"))
 }
 

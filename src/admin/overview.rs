@@ -5,11 +5,12 @@ use std::cmp::Reverse;
 use crate::admin::peers::ITEMS_MAX;
 use crate::admin::report::{Note, Report, ReportedFault};
 use crate::admin::state::AdminState;
-use crate::admin::{document, health, incidents, snapshot, waiting};
+use crate::admin::{document, health, snapshot, waiting};
 use crate::diagnosis::notes;
 use crate::diagnosis::targets::UNNAMED_TARGET;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss_list::Loss;
+use crate::incidents::shown::{ShownIncident, shown};
 use crate::incidents::verdict::{Open, Past, verdict};
 use crate::ledger::reports::survey::FILLED_NAMED_MAX;
 use crate::ledger::state::counts::GroupCounts;
@@ -17,7 +18,7 @@ use crate::runtime::metrics::Counter;
 
 pub struct Overview {
     /// This node's open incidents, the most severe first.
-    pub open: Vec<document::Incident>,
+    pub open: Vec<ShownIncident>,
     /// The losses of all nodes, the withdrawn ones too.
     pub losses: Vec<Loss>,
 }
@@ -48,8 +49,8 @@ impl Overview {
             }));
         }
         // Another node's start or stop says nothing about the groups that are led here.
-        let is_shared = |it: &&document::Incident| it.is_fault() || it.group.is_some();
-        let shared = incidents::shown(&Vec::from_iter(self.open.iter().filter(is_shared).cloned()));
+        let is_shared = |it: &&ShownIncident| it.is_fault() || it.group.is_some();
+        let shared = shown(&Vec::from_iter(self.open.iter().filter(is_shared).cloned()));
         let (upstreams, (replicas_up, replicas)) =
             (state.upstreams.load(), health::replicas_up(state, &self.open));
         let of_kind = |kind: Kind| self.open.iter().filter(move |it| it.is_present(kind));
@@ -87,7 +88,7 @@ impl Overview {
     }
 }
 
-pub fn verdict_json(open: &[document::Incident], past: Past) -> document::Mark {
+pub fn verdict_json(open: &[ShownIncident], past: Past) -> document::Mark {
     let all = open.iter().map(|it| Open {
         kind: Kind::named(&it.kind),
         severity: it.severity(),

@@ -9,7 +9,7 @@ use crate::admin::state::{
     AdminState, core_tick_age, json_text, lossy_text, source_name, without_default_group,
 };
 use crate::admin::summary::Summary;
-use crate::admin::{completeness, document, health, incidents, losses, marks, waiting};
+use crate::admin::{completeness, document, health, losses, marks, waiting};
 use crate::base::time::Millis;
 use crate::cluster::node::NodeAddresses;
 use crate::election::group_state::{GroupState, OperatorRequest};
@@ -18,6 +18,7 @@ use crate::election::source::Weight;
 use crate::election::source_state::SourceState;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss_list::{Loss, LossCause};
+use crate::incidents::shown::{ShownIncident, fault_lines, shown};
 use crate::incidents::verdict::Past;
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::io::history::HandoverRecord;
@@ -70,8 +71,8 @@ pub fn document(state: &AdminState) -> String {
         up: state.clock.now().0,
         ready: state.unready_reasons().is_empty(),
         verdict: verdict_json(&open, past),
-        wrong: incidents::fault_lines(&open),
-        incidents: [incidents::shown(&open), ended].concat(),
+        wrong: fault_lines(&open),
+        incidents: [shown(&open), ended].concat(),
         health,
         notes,
         missing,
@@ -92,7 +93,7 @@ pub fn document(state: &AdminState) -> String {
 
 fn groups_json(
     state: &AdminState,
-    open: &[document::Incident],
+    open: &[ShownIncident],
     losses: &[Loss],
 ) -> Vec<document::Group> {
     let (losses_of, mut open_of) = (losses::by_group(losses), BTreeMap::<_, Vec<_>>::new());
@@ -103,7 +104,7 @@ fn groups_json(
             .push(incident);
     }
     let leaderless = open.iter().find(|it| it.kind == Kind::NoLeader.name());
-    let leaderless = leaderless.map_or(Severity::Note, document::Incident::severity);
+    let leaderless = leaderless.map_or(Severity::Note, ShownIncident::severity);
     // A queue drops the requests of all groups together.
     let is_shared =
         |it: &&Loss| it.cause == LossCause::Dropped && it.group.is_none() && it.endpoint.is_some();

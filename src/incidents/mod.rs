@@ -14,5 +14,6 @@ pub mod finding;
 pub mod kind;
 pub mod loss;
 pub mod loss_list;
+pub mod shown;
 pub mod tracker;
 pub mod verdict;

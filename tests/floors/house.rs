@@ -49,11 +49,12 @@ const ROOF: &str = "cli";
 const PURE: [&str; 4] = ["base", "wire", "relabel", "diagnosis"];
 
 /// Pure files in a capability that has no `io` folder.
-const PURE_FILES: [&str; 8] = [
+const PURE_FILES: [&str; 9] = [
     "incidents/assumption.rs",
     "incidents/loss.rs",
     "incidents/finding.rs",
     "incidents/kind.rs",
+    "incidents/shown.rs",
     "incidents/tracker.rs",
     "incidents/verdict.rs",
     "upstream/outcome.rs",
