@@ -1,12 +1,13 @@
 //! The JSON of `/status` as types, which a node writes and `ctl` reads. `docs/operation.md` explains the fields.
 //!
-//! The other side may be of any release. So a missing field has its default, an unknown one is ignored, and a word
-//! such as a severity stays a string. Durations are in milliseconds, and timestamps in milliseconds since 1970.
+//! The other side may be of any release. So a missing field has its default, and an unknown one is ignored.
+//! Durations are in milliseconds, and timestamps in milliseconds since 1970.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::incidents::kind::Severity;
 use crate::incidents::shown::ShownIncident;
 
 /// The whole document.
@@ -41,8 +42,14 @@ pub struct Status {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mark {
-    pub severity: String,
+    pub severity: Severity,
     pub text: String,
+}
+
+impl From<(Severity, String)> for Mark {
+    fn from((severity, text): (Severity, String)) -> Mark {
+        Mark { severity, text }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -65,7 +72,7 @@ pub struct Component {
     pub group: String,
     /// `up`, `down`, `unknown`, or how a storage fails.
     pub state: String,
-    pub severity: String,
+    pub severity: Severity,
     pub since: Option<i64>,
     pub text: String,
 }
@@ -74,7 +81,7 @@ pub struct Component {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Missing {
-    pub severity: String,
+    pub severity: Severity,
     pub text: String,
     pub samples: u64,
     pub requests: u64,

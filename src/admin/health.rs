@@ -6,7 +6,6 @@ use crate::admin::document::Component;
 use crate::admin::report::{Report, ReportedStorage};
 use crate::admin::state::{AdminState, source_name};
 use crate::election::group_view::NodeRole;
-use crate::incidents::finding::UNCONFIRMED;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::shown::ShownIncident;
 use crate::runtime::metrics::AnswerClass;
@@ -21,7 +20,7 @@ impl Component {
     }
 
     fn up(name: &str, since: Option<i64>, text: &str) -> Component {
-        let (state, severity) = ("up".into(), Severity::Well.name().into());
+        let (state, severity) = ("up".into(), Severity::Well);
         Component {
             name: name.into(),
             state,
@@ -38,7 +37,7 @@ impl Component {
             tenant: incident.tenant.clone().unwrap_or_default(),
             group: incident.group.clone().unwrap_or_default(),
             state: state.into(),
-            severity: incident.severity.clone(),
+            severity: incident.severity,
             since: Some(incident.recurred.unwrap_or(incident.start)),
             text: String::new(),
         }
@@ -51,7 +50,7 @@ pub fn replicas_up(state: &AdminState, open: &[ShownIncident]) -> (u64, Vec<Comp
     let (began, peers) = (state.clock.unix_now().before(now), state.peers.load());
     let was_down_after = |replica: &Component, time: i64| {
         let ended = state.ended_incidents();
-        let downs = open.iter().chain(&*ended).filter(|it| it.kind == Kind::LostStandby.name());
+        let downs = open.iter().chain(&*ended).filter(|it| it.kind == Kind::LostStandby);
         let mut downs = downs.map(|it| Component::unwell("down", it));
         downs.any(|down| down.is_same_as(replica) && down.since > Some(time))
     };
@@ -104,7 +103,7 @@ pub fn replicas<'r>(
 }
 
 fn is_fault_of(storage: &str, incident: &ShownIncident) -> bool {
-    matches!(Kind::named(&incident.kind), Some(Kind::Endpoint | Kind::NoAddress))
+    (incident.kind == Kind::Endpoint || incident.kind == Kind::NoAddress)
         && incident.name == storage
         && incident.is_fault()
 }
@@ -129,10 +128,9 @@ pub fn storages(
     let reports = || [own].into_iter().chain(others.iter().map(|it| &it.1));
     let one = |ReportedStorage { name, .. }: &ReportedStorage| {
         if let Some(incident) = open.iter().find(|it| is_fault_of(name, it)) {
-            let verb = if incident.paused { "' was " } else { "' is " };
-            let word = incident.label.rsplit_once(verb).map_or("failing", |it| it.1);
-            let is_unconfirmed = incident.label.contains(&format!("' {UNCONFIRMED} "));
-            return Component::unwell(if is_unconfirmed { "unknown" } else { word }, incident);
+            // A node of release 1.3.0 names no state.
+            let state = if incident.state.is_empty() { "failing" } else { &incident.state };
+            return Component::unwell(state, incident);
         }
         let seen = || reports().flat_map(|it| &it.storages).filter(|it| it.name == *name);
         let has_senders = |it: &Report| it.replicas_up > 0;
@@ -149,7 +147,7 @@ pub fn storages(
             true => "it has not answered a request yet",
             false => "nothing has been sent to it yet",
         };
-        let (state, severity) = ("unknown".into(), Severity::Note.name().into());
+        let (state, severity) = ("unknown".into(), Severity::Note);
         Component { state, severity, ..Component::up(name, None, text) }
     };
     own.storages.iter().map(one).collect()
@@ -176,6 +174,9 @@ pub fn nodes(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::time::UnixMillis;
+    use crate::incidents::finding::Finding;
+    use crate::incidents::tracker::Tracker;
 
     /// Returns a storage's row on a node that has started at 100 and has sent nothing itself.
     fn row(of_leader: Option<(bool, Option<i64>)>) -> (String, Option<i64>, String) {
@@ -211,15 +212,16 @@ mod tests {
     fn a_storage_whose_fault_is_pausing_is_not_called_failing() {
         let storage = ReportedStorage { name: "s".into(), is_tried: true, recovered: None };
         let own = Report { storages: vec![storage], ..Report::default() };
-        let (kind, label) =
-            (Kind::Endpoint.name().into(), "storage 's' was down again and again".into());
-        let open = [ShownIncident {
-            kind,
-            label,
-            name: "s".into(),
-            paused: true,
-            ..ShownIncident::default()
-        }];
+        let mut tracker = Tracker::default();
+        for second in 0..230 {
+            let down =
+                Finding { predicate: "is down", ..Kind::Endpoint.found("").of("storage", "s") };
+            tracker.observe(
+                Vec::from_iter((second % 100 < 20).then_some(down)),
+                UnixMillis(1000 * second),
+            );
+        }
+        let open = [ShownIncident::of(&tracker.open()[0], UnixMillis(230_000), |_| String::new())];
         assert_eq!(storages(&own, &[], &open)[0].state, "down again and again");
     }
 

@@ -6,7 +6,7 @@ use crate::admin::state::AdminState;
 use crate::admin::{document, repair_offer, snapshot};
 use crate::base::time::UnixMillis;
 use crate::diagnosis::losses::{is_repairable, words};
-use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::kind::Kind;
 use crate::incidents::loss_list::{GroupLabels, Loss};
 use crate::incidents::shown::ShownIncident;
 use crate::incidents::tracker::QUIET;
@@ -22,8 +22,8 @@ pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
 /// Returns whether a loss is the one that an open incident, of any node, is about.
 pub fn is_present(loss: &Loss, open: &[ShownIncident], now: UnixMillis) -> bool {
     let is_its = |it: &ShownIncident| {
-        it.kind == Kind::SamplesLost.name()
-            && it.severity != Severity::Note.name()
+        it.kind == Kind::SamplesLost
+            && it.is_fault()
             && it.tenant.as_ref().zip(it.group.as_ref())
                 == loss.group.as_ref().map(|it| (&it.0, &it.1))
             && it.name == loss.endpoint.as_deref().unwrap_or_default()

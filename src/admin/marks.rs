@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use crate::admin::document::Mark;
-use crate::admin::overview::mark;
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
@@ -38,11 +37,11 @@ pub fn of(
         is_alone.then_some("no standby"),
         group.operator_request().map(|_| "an operator has asked for a change"),
     ];
-    let mut all = Vec::from_iter(open.iter().map(|it| (it.severity(), &*it.label)));
+    let mut all = Vec::from_iter(open.iter().map(|it| (it.severity, &*it.label)));
     let is_leaderless = matches!(view.role, NodeRole::LeaderUnknown | NodeRole::LeaderGone);
     all.extend(is_leaderless.then_some((leaderless, "no node leads")));
     all.extend(notes.into_iter().flatten().map(|it| (Severity::Note, it)));
     all.sort_by_key(|it| Reverse(it.0));
     all.dedup();
-    all.into_iter().map(|(severity, text)| mark(severity, text)).collect()
+    all.into_iter().map(|(severity, text)| Mark { severity, text: text.into() }).collect()
 }

@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::admin::overview::verdict_json;
 use crate::admin::state::{
     AdminState, EndpointQueue, GroupsByName, core_tick_age, lossy_text, source_name,
 };
@@ -27,7 +26,7 @@ use crate::election::group_view::{Cause, NodeRole};
 use crate::election::source::SourceName;
 use crate::election::source_state::SourceState;
 use crate::incidents::kind::{Kind, Severity};
-use crate::incidents::verdict::Past;
+use crate::incidents::verdict::{Past, verdict};
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::reports::survey::SourceSurvey;
 use crate::ledger::state::counts::SampleCounts;
@@ -85,10 +84,10 @@ pub fn exposition(state: &AdminState) -> String {
 /// Exports the verdict, and the number of current faults of each kind.
 fn faults(state: &AdminState, out: &mut Exposition) {
     let open = state.open_incidents();
-    let verdict = match Severity::named(&verdict_json(&open, Past::Clean).severity) {
-        Some(Severity::Missing) => 2.0,
-        Some(Severity::Wrong) => 1.0,
-        _ => 0.0,
+    let verdict = match verdict(&open, Past::Clean).0 {
+        Severity::Missing => 2.0,
+        Severity::Wrong => 1.0,
+        Severity::Note | Severity::Well => 0.0,
     };
     let help = "0: all is well. 1: a fault needs attention. 2: samples do not reach the storage.";
     out.single("highlander_verdict", MetricKind::Gauge, help, verdict);
@@ -97,7 +96,7 @@ fn faults(state: &AdminState, out: &mut Exposition) {
     for kind in Kind::ALL {
         let count = open
             .iter()
-            .filter(|it| it.kind == kind.name() && (it.is_fault() || kind.makes_unready()))
+            .filter(|it| it.kind == *kind && (it.is_fault() || kind.makes_unready()))
             .count();
         family.sample(&[("kind", kind.name().into())], count as f64);
     }
@@ -108,8 +107,7 @@ fn faults(state: &AdminState, out: &mut Exposition) {
     family.sample(&[("kind", Kind::Refusals.name().into())], count as f64);
     let help = "The group or shard has the fault nothing_promoted; always 1.";
     let mut family = out.family("highlander_group_silent", MetricKind::Gauge, help);
-    for silent in open.iter().filter(|it| it.is_fault() && it.kind == Kind::NothingPromoted.name())
-    {
+    for silent in open.iter().filter(|it| it.is_fault() && it.kind == Kind::NothingPromoted) {
         let [tenant, group] = [&silent.tenant, &silent.group].map(|it| it.as_deref().unwrap_or(""));
         family.sample(&[("tenant", tenant.into()), ("group", group.into())], 1.0);
     }

@@ -8,10 +8,10 @@ use crate::admin::state::AdminState;
 use crate::admin::{document, health, snapshot, waiting};
 use crate::diagnosis::notes;
 use crate::diagnosis::targets::UNNAMED_TARGET;
-use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::kind::Kind;
 use crate::incidents::loss_list::Loss;
 use crate::incidents::shown::{ShownIncident, shown};
-use crate::incidents::verdict::{Open, Past, verdict};
+use crate::incidents::verdict::{Past, verdict};
 use crate::ledger::reports::survey::FILLED_NAMED_MAX;
 use crate::ledger::state::counts::GroupCounts;
 use crate::runtime::metrics::Counter;
@@ -59,7 +59,7 @@ impl Overview {
         let own_faults = Vec::from_iter(self.open.iter().filter(|it| it.is_fault()).cloned());
         let notes = notes::all(&snapshot::of(state), snapshot::remarks(state));
         Report {
-            verdict: verdict_json(&own_faults, Past::Clean),
+            verdict: verdict(&own_faults, Past::Clean).into(),
             faults: faults.into_iter().map(ReportedFault::of).collect(),
             news: news.into_iter().map(ReportedFault::of).collect(),
             notes: notes.into_iter().map(|text| Note { text }).collect(),
@@ -86,21 +86,6 @@ impl Overview {
             began: Some(state.began_at.0),
         }
     }
-}
-
-pub fn verdict_json(open: &[ShownIncident], past: Past) -> document::Mark {
-    let all = open.iter().map(|it| Open {
-        kind: Kind::named(&it.kind),
-        severity: it.severity(),
-        title: &it.title,
-        problem: it.problem.as_deref(),
-    });
-    let (severity, text) = verdict(&Vec::from_iter(all), past);
-    mark(severity, &text)
-}
-
-pub fn mark(severity: Severity, text: &str) -> document::Mark {
-    document::Mark { severity: severity.name().into(), text: text.into() }
 }
 
 /// Keeps the targets with the most filled scrapes, in that order.

@@ -201,7 +201,7 @@ impl Peers {
 
 /// Lists the storages that a report has as down, each with the start of its outage.
 fn outages(report: &Report) -> Vec<(String, UnixMillis)> {
-    let of_storages = report.faults.iter().filter(|it| it.kind == Kind::Endpoint.name());
+    let of_storages = report.faults.iter().filter(|it| it.kind == Kind::Endpoint);
     let incidents = of_storages.map(|it| &it.incident);
     let down = incidents.filter(|it| is_outage(it.problem.as_deref()));
     down.map(|it| (it.name.clone(), UnixMillis(it.start))).collect()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::admin::overview::{Overview, verdict_json};
+use crate::admin::overview::Overview;
 use crate::admin::state::{
     AdminState, core_tick_age, json_text, lossy_text, source_name, without_default_group,
 };
@@ -19,7 +19,7 @@ use crate::election::source_state::SourceState;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss_list::{Loss, LossCause};
 use crate::incidents::shown::{ShownIncident, fault_lines, shown};
-use crate::incidents::verdict::Past;
+use crate::incidents::verdict::{Past, verdict};
 use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::io::history::HandoverRecord;
 use crate::ledger::state::counts::SampleCounts;
@@ -36,8 +36,7 @@ pub fn document(state: &AdminState) -> String {
     let is_present = |loss: &Loss| losses::is_present(loss, &open, now);
     let missing = summary.missing(&losses, is_present, &open, now);
     let groups = groups_json(state, &open, &losses);
-    let has_loss =
-        matches!(Severity::named(&missing.severity), Some(Severity::Wrong | Severity::Missing));
+    let has_loss = missing.severity > Severity::Note;
     let past = Past::of(has_loss, !groups.is_empty(), summary.sum(|it| it.replicas_up));
     let mut notes = summary.notes();
     if state.has_only_default_group() {
@@ -70,7 +69,7 @@ pub fn document(state: &AdminState) -> String {
         now: now.0,
         up: state.clock.now().0,
         ready: state.unready_reasons().is_empty(),
-        verdict: verdict_json(&open, past),
+        verdict: verdict(&open, past).into(),
         wrong: fault_lines(&open),
         incidents: [shown(&open), ended].concat(),
         health,
@@ -103,8 +102,8 @@ fn groups_json(
             .or_default()
             .push(incident);
     }
-    let leaderless = open.iter().find(|it| it.kind == Kind::NoLeader.name());
-    let leaderless = leaderless.map_or(Severity::Note, ShownIncident::severity);
+    let leaderless = open.iter().find(|it| it.kind == Kind::NoLeader);
+    let leaderless = leaderless.map_or(Severity::Note, |it| it.severity);
     // A queue drops the requests of all groups together.
     let is_shared =
         |it: &&Loss| it.cause == LossCause::Dropped && it.group.is_none() && it.endpoint.is_some();

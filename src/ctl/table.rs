@@ -51,7 +51,7 @@ fn headline(status: &Status, out: &mut String) {
     for it in incidents.iter().filter(|it| it.end.is_none()) {
         let node = it.node.as_ref().map(|node| format!("on node {node}: ")).unwrap_or_default();
         // A note of lost samples is about a time in the past, which its text names.
-        let is_past = it.kind == Kind::SamplesLost.name() && it.severity == Severity::Note.name();
+        let is_past = it.kind == Kind::SamplesLost && it.severity == Severity::Note;
         let age = (it.times > 0 && !is_past && now.saturating_sub(it.start) >= 1000)
             .then(|| format!(" ({})", extent(it.times, since(*now, it.start))));
         let text = format!("{node}{}{}", it.text, age.unwrap_or_default());
@@ -121,7 +121,7 @@ fn history(Status { incidents, handovers: all, now, .. }: &Status, out: &mut Str
 
 /// Appends the groups, the worst first. Of many, those without a problem are only counted.
 fn groups(all: &[Group], now: i64, shows_all: bool, out: &mut String) {
-    let severity = |it: &Group| it.marks.first().and_then(|it| Severity::named(&it.severity));
+    let severity = |it: &Group| it.marks.first().map(|it| it.severity);
     let mut groups = Vec::from_iter(all);
     groups.sort_by_key(|it| Reverse(severity(it)));
     let unwell = all.iter().filter(|it| severity(it) > Some(Severity::Note)).count();

@@ -20,8 +20,9 @@ use crate::election::source::{Certainty, GroupName, SourceId, SourceName, Target
 use crate::incidents::finding::Reach;
 use crate::incidents::kind::Kind;
 use crate::incidents::loss::{Loss, LossCause, QUEUE_FULL_MESSAGE, SKIPPED_MESSAGE};
+use crate::incidents::shown::ShownIncident;
 use crate::incidents::tracker::Tracker;
-use crate::incidents::verdict::{Open, Past, verdict};
+use crate::incidents::verdict::{Past, verdict};
 use crate::ledger::reports::silent_seats::SilentSeat;
 use crate::ledger::reports::status::LedgerStatus;
 use crate::ledger::reports::survey::{ProblemTarget, SourceSurvey, TargetCount, TargetProblem};
@@ -217,16 +218,11 @@ impl Snapshot {
 /// Returns the headline, and all lines of the log.
 fn look(tracker: &mut Tracker, snapshot: &Snapshot) -> (String, String) {
     let news = tracker.observe(findings(snapshot), snapshot.time.unix_now);
-    let incidents = tracker.open();
-    let titles = Vec::from_iter(incidents.iter().map(|it| it.finding.title()));
-    let open = incidents.iter().zip(&titles).map(|(it, title)| Open {
-        kind: Some(it.finding.key.kind),
-        severity: it.finding.severity,
-        title,
-        problem: it.finding.problem.as_deref(),
-    });
+    let Time { unix_now, format, .. } = snapshot.time;
+    let open =
+        Vec::from_iter(tracker.open().iter().map(|it| ShownIncident::of(it, unix_now, format)));
     let lines = Vec::from_iter(news.into_iter().map(|it| it.line));
-    (verdict(&Vec::from_iter(open), Past::Clean).1, lines.join("\n"))
+    (verdict(&open, Past::Clean).1, lines.join("\n"))
 }
 
 /// A name, the change of a healthy node, the headline, and parts of the log. A part behind `!` must be absent.

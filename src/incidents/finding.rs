@@ -95,9 +95,6 @@ pub struct Finding {
     pub is_in_hindsight: bool,
 }
 
-/// Replaces the verb of a finding that is [unconfirmed](Finding::unconfirmed_since).
-pub const UNCONFIRMED: &str = "may still be";
-
 /// The way in which `ctl` reaches a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -197,9 +194,14 @@ impl Finding {
         format!("{}{} {}", self.subject, self.place(), self.present_predicate())
     }
 
+    /// Returns the predicate without its verb.
+    pub fn state(&self) -> &'static str {
+        self.predicate.split_once(' ').unwrap_or_default().1
+    }
+
     fn present_predicate(&self) -> String {
-        match self.predicate.split_once(' ').filter(|_| self.unconfirmed_since.is_some()) {
-            Some((_, rest)) => format!("{UNCONFIRMED} {rest}"),
+        match self.unconfirmed_since {
+            Some(_) => format!("may still be {}", self.state()),
             None => self.predicate.into(),
         }
     }
@@ -209,8 +211,8 @@ impl Finding {
     }
 
     pub fn past_predicate(&self) -> String {
-        let (verb, rest) = self.predicate.split_once(' ').unwrap_or_default();
-        format!("{} {rest}", if verb == "are" { "were" } else { "was" })
+        let verb = if self.predicate.starts_with("are ") { "were" } else { "was" };
+        format!("{verb} {}", self.state())
     }
 
     /// Returns what is the case and what to do, in one line.

@@ -2,24 +2,30 @@
 //!
 //! `dist/RUNBOOK.md` has a section for each name.
 
+use serde::{Deserialize, Serialize};
+
 /// How serious an incident is, from least to most.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String", rename_all = "lowercase")]
 pub enum Severity {
     Well,
     /// Worth knowing, and no fault.
     Note,
-    /// A fault that needs attention.
+    /// A fault that needs attention. A severity of a later release counts as this.
+    #[default]
     Wrong,
     /// Samples do not reach the storage.
     Missing,
 }
 
-impl Severity {
-    pub fn named(name: &str) -> Option<Severity> {
+impl From<String> for Severity {
+    fn from(name: String) -> Severity {
         let all = [Severity::Well, Severity::Note, Severity::Wrong, Severity::Missing];
-        all.into_iter().find(|it| it.name() == name)
+        all.into_iter().find(|it| it.name() == name).unwrap_or_default()
     }
+}
 
+impl Severity {
     pub fn name(self) -> &'static str {
         match self {
             Severity::Well => "well",
@@ -43,9 +49,9 @@ pub struct Wording {
 macro_rules! kinds {
     ($($kind:ident: $name:literal, $subject:literal $predicate:literal, $remedy:literal;)*) => {
         /// Causes stand before their effects: among equally severe incidents, the first makes the headline.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum Kind {
-            $($kind,)*
+            $(#[serde(rename = $name)] $kind,)*
         }
 
         impl Kind {
@@ -129,10 +135,6 @@ kinds! {
 }
 
 impl Kind {
-    pub fn named(name: &str) -> Option<Kind> {
-        Kind::ALL.iter().copied().find(|it| it.name() == name)
-    }
-
     pub fn name(self) -> &'static str {
         self.wording().name
     }
@@ -140,6 +142,27 @@ impl Kind {
     /// Returns whether the node is not ready meanwhile. The metrics count these even as a note.
     pub fn makes_unready(self) -> bool {
         matches!(self, Kind::Ending | Kind::Unsettled | Kind::NoLeader)
+    }
+}
+
+/// The kind of an incident that another node may have found. Known kinds sort first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum AnyKind {
+    Known(Kind),
+    /// The name that a later release has given it.
+    Later(String),
+}
+
+impl Default for AnyKind {
+    fn default() -> AnyKind {
+        AnyKind::Later(String::new())
+    }
+}
+
+impl PartialEq<Kind> for AnyKind {
+    fn eq(&self, kind: &Kind) -> bool {
+        *self == AnyKind::Known(*kind)
     }
 }
 
@@ -151,8 +174,14 @@ mod tests {
     fn each_kind_has_a_name_of_its_own_and_a_past_tense() {
         for kind in Kind::ALL {
             let Wording { name, predicate, .. } = kind.wording();
-            assert_eq!(Kind::named(name), Some(*kind));
+            assert_eq!(serde_json::from_value(name.into()).ok(), Some(AnyKind::Known(*kind)));
             assert!(predicate.starts_with("is ") || predicate.starts_with("are "), "{name}");
         }
+    }
+
+    #[test]
+    fn a_later_releases_kind_keeps_its_name_and_its_severity_is_a_fault() {
+        let read: (AnyKind, Severity) = serde_json::from_str(r#"["new", "dire"]"#).expect("words");
+        assert_eq!(serde_json::json!(read), serde_json::json!(["new", "wrong"]));
     }
 }

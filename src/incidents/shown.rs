@@ -8,20 +8,22 @@ use crate::base::limits::FAULTS_SHOWN_MAX;
 use crate::base::text::plain;
 use crate::base::time::UnixMillis;
 use crate::incidents::finding::{Reach, Timing, line};
-use crate::incidents::kind::{Kind, Severity};
+use crate::incidents::kind::{AnyKind, Kind, Severity};
 use crate::incidents::tracker::{Incident, QUIET};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ShownIncident {
-    pub kind: String,
-    pub severity: String,
+    pub kind: AnyKind,
+    pub severity: Severity,
     pub tenant: Option<String>,
     pub group: Option<String>,
     pub name: String,
     pub title: String,
     /// The title without the group.
     pub label: String,
+    /// The state of the thing that it names, such as `down`. `unknown` while nothing confirms it.
+    pub state: String,
     pub text: String,
     pub remedy: String,
     pub command: Option<String>,
@@ -70,23 +72,28 @@ impl ShownIncident {
                 )
             }
         };
+        let often = if paused { " again and again" } else { "" };
         let (title, label) = match end {
             Some(_) => (finding.past_title(), finding.label()),
-            None if paused => {
-                let (subject, past) = (&finding.subject, finding.past_predicate());
-                let often = |it: String| it + " again and again";
-                (often(finding.past_title()), often(format!("{subject} {past}")))
-            }
+            None if paused => (
+                finding.past_title() + often,
+                format!("{} {}{often}", finding.subject, finding.past_predicate()),
+            ),
             None => (finding.title(), finding.label()),
         };
+        let state = match finding.unconfirmed_since {
+            Some(_) => "unknown".into(),
+            None => format!("{}{often}", finding.state()),
+        };
         ShownIncident {
-            kind: finding.key.kind.name().into(),
-            severity: finding.severity.name().into(),
+            kind: AnyKind::Known(finding.key.kind),
+            severity: finding.severity,
             tenant,
             group,
             name: finding.key.name.clone(),
             title: shown(&title),
             label: shown(&label),
+            state,
             text: shown(&text),
             remedy: shown(&finding.remedy),
             command: finding.command.as_deref().map(shown),
@@ -102,18 +109,13 @@ impl ShownIncident {
         }
     }
 
-    /// A severity of a later release counts as a fault.
-    pub fn severity(&self) -> Severity {
-        Severity::named(&self.severity).unwrap_or(Severity::Wrong)
-    }
-
     pub fn is_fault(&self) -> bool {
-        self.severity() > Severity::Note
+        self.severity > Severity::Note
     }
 
     /// Returns whether it is of this kind, and the case right now.
     pub fn is_present(&self, kind: Kind) -> bool {
-        self.kind == kind.name() && !self.paused
+        self.kind == kind && !self.paused
     }
 
     /// Lets the offered command reach its node in another way.
@@ -141,7 +143,7 @@ pub fn shown(all: &[ShownIncident]) -> Vec<ShownIncident> {
         shown.extend_from_slice(first);
         shown.extend(others.first().map(|it| {
             let text = format!("and {} more of this kind", others.len());
-            let (kind, severity, start) = (it.kind.clone(), it.severity.clone(), it.start);
+            let (kind, severity, start) = (it.kind.clone(), it.severity, it.start);
             ShownIncident {
                 kind,
                 severity,
@@ -207,10 +209,10 @@ mod tests {
     #[test]
     fn a_fault_of_a_thousand_groups_is_reported_in_a_few_lines() {
         let fault =
-            |kind: &str, text| ShownIncident { kind: kind.into(), text, ..Default::default() };
-        let clocks = (0..1000).map(|group| fault("clock_off", format!("clock {group}")));
+            |kind, text| ShownIncident { kind: AnyKind::Known(kind), text, ..Default::default() };
+        let clocks = (0..1000).map(|group| fault(Kind::ClockOff, format!("clock {group}")));
         let lines = fault_lines(&Vec::from_iter(
-            [fault("no_leader", "x".into())].into_iter().chain(clocks),
+            [fault(Kind::NoLeader, "x".into())].into_iter().chain(clocks),
         ));
         assert_eq!((lines.len(), &*lines[0], &*lines[1]), (FAULTS_SHOWN_MAX + 2, "x", "clock 0"));
         assert_eq!(

@@ -3,19 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::incidents::kind::{Kind, Severity};
-
-/// What the verdict needs of an open incident, which may be another node's.
-#[derive(Clone, Copy, Debug)]
-pub struct Open<'o> {
-    /// `None` for a kind of a later release.
-    pub kind: Option<Kind>,
-    pub severity: Severity,
-    pub title: &'o str,
-    /// Incidents with the same problem count once. One whose cause has been found on another node
-    /// has only the first word of that problem, such as `storage`.
-    pub problem: Option<&'o str>,
-}
+use crate::incidents::kind::{AnyKind, Kind, Severity};
+use crate::incidents::shown::ShownIncident;
 
 /// Chooses the words for a node without a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,13 +29,14 @@ impl Past {
     }
 }
 
-pub fn verdict(open: &[Open<'_>], past: Past) -> (Severity, String) {
+pub fn verdict(open: &[ShownIncident], past: Past) -> (Severity, String) {
     // Other notes, such as a replica's restart, leave the data flowing.
-    let stops_data = |kind: Kind| kind.makes_unready() || kind == Kind::NothingPromoted;
-    let counted =
-        open.iter().filter(|it| it.severity > Severity::Note || it.kind.is_some_and(stops_data));
-    let Some(worst) = counted.min_by_key(|it| (Reverse(it.severity), it.kind.is_none(), it.kind))
-    else {
+    let stops_data = |it: &ShownIncident| {
+        matches!(it.kind, AnyKind::Known(kind) if kind.makes_unready())
+            || it.kind == Kind::NothingPromoted
+    };
+    let counted = open.iter().filter(|it| it.is_fault() || stops_data(it));
+    let Some(worst) = counted.min_by_key(|it| (Reverse(it.severity), &it.kind)) else {
         let text = match past {
             Past::NoSender => "waiting for the first sender",
             Past::Pause => "waiting for the next request",
@@ -55,16 +45,17 @@ pub fn verdict(open: &[Open<'_>], past: Past) -> (Severity, String) {
         };
         return (Severity::Well, text.into());
     };
-    let (faults, mut seen) =
-        (open.iter().filter(|it| it.severity > Severity::Note), BTreeSet::new());
+    let (faults, mut seen) = (open.iter().filter(|it| it.is_fault()), BTreeSet::new());
+    // An effect whose cause another node has found has only that problem's first word, such as `storage`.
     let has_cause = |effect: &str| {
-        let mut all = faults.clone().filter_map(|it| it.problem?.strip_prefix(effect));
+        let mut all = faults.clone().filter_map(|it| it.problem.as_ref()?.strip_prefix(effect));
         all.any(|rest| rest.starts_with(' '))
     };
-    let is_new =
-        |it: &&Open<'_>| it.problem.is_none_or(|it| !has_cause(it) && seen.insert(it.to_owned()));
+    let is_new = |it: &&ShownIncident| {
+        it.problem.as_ref().is_none_or(|it| !has_cause(it) && seen.insert(it.clone()))
+    };
     let text = match faults.clone().filter(is_new).count() {
-        0 | 1 => worst.title.into(),
+        0 | 1 => worst.title.clone(),
         2 => format!("{} (and 1 more problem)", worst.title),
         all => format!("{} (and {} more problems)", worst.title, all - 1),
     };
@@ -75,8 +66,9 @@ pub fn verdict(open: &[Open<'_>], past: Past) -> (Severity, String) {
 mod tests {
     use super::*;
 
-    fn open(kind: Kind, severity: Severity) -> Open<'static> {
-        Open { kind: Some(kind), severity, title: kind.name(), problem: None }
+    fn open(kind: Kind, severity: Severity) -> ShownIncident {
+        let title = kind.name().into();
+        ShownIncident { kind: AnyKind::Known(kind), severity, title, ..ShownIncident::default() }
     }
 
     #[test]
@@ -85,7 +77,7 @@ mod tests {
             [Kind::LostStandby, Kind::Refusals, Kind::Endpoint].map(|it| open(it, Severity::Wrong));
         let expected = (Severity::Wrong, "endpoint (and 2 more problems)".into());
         assert_eq!(verdict(&wrong, Past::Clean), expected);
-        let both = [wrong[2], open(Kind::NothingPromoted, Severity::Missing)];
+        let both = [wrong[2].clone(), open(Kind::NothingPromoted, Severity::Missing)];
         assert_eq!(verdict(&both, Past::Clean).1, "nothing_promoted (and 1 more problem)");
     }
 
@@ -98,10 +90,13 @@ mod tests {
 
     #[test]
     fn an_effect_counts_with_a_cause_that_another_node_has_found() {
-        let of = |kind, problem| Open { problem: Some(problem), ..open(kind, Severity::Wrong) };
+        let of = |kind, problem: &str| ShownIncident {
+            problem: Some(problem.into()),
+            ..open(kind, Severity::Wrong)
+        };
         let both = [of(Kind::SlowHandover, "storage"), of(Kind::Endpoint, "storage s: outage")];
         assert_eq!(verdict(&both, Past::Clean).1, "endpoint");
-        let apart = [both[0], open(Kind::LostStandby, Severity::Wrong)];
+        let apart = [both[0].clone(), open(Kind::LostStandby, Severity::Wrong)];
         assert!(verdict(&apart, Past::Clean).1.ends_with("(and 1 more problem)"));
     }
 

@@ -72,7 +72,7 @@ impl Operator {
         let status = loop {
             let status = self.status();
             let shown = status.verdict.clone();
-            if shown.severity == severity && shown.text.starts_with(verdict) {
+            if shown.severity.name() == severity && shown.text.starts_with(verdict) {
                 break status;
             }
             assert!(
