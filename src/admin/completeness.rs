@@ -2,16 +2,15 @@
 
 use crate::admin::document;
 use crate::base::time::UnixMillis;
+use crate::diagnosis::snapshot::Seat;
 use crate::diagnosis::targets::{Lack, UNNAMED_TARGET, lacks, reason};
-use crate::election::group_state::GroupState;
 use crate::incidents::loss_list::{Loss, LossCause};
-use crate::ledger::io::driver::LedgerStatus;
 use crate::ledger::reports::survey::ProblemTarget;
 use crate::ledger::reports::timeline::{Activity, CELL, CELLS, Row, Timeline, cell_of};
 
 /// Renders as JSON, for the status, the scrape targets that one replica lacks or misses and another
 /// has.
-pub fn findings_json(seat: &GroupState, ledger: &LedgerStatus) -> Vec<document::Finding> {
+pub fn findings_json(seat: &Seat) -> Vec<document::Finding> {
     let target = |it: &&ProblemTarget| document::LackedTarget {
         name: it.name.as_deref().unwrap_or(UNNAMED_TARGET).into(),
         why: reason(it.lack).into(),
@@ -21,7 +20,7 @@ pub fn findings_json(seat: &GroupState, ledger: &LedgerStatus) -> Vec<document::
         text: it.text.clone(),
         targets: it.worst.iter().map(target).collect(),
     };
-    lacks(&ledger.survey, |id| Some(seat.source_name(id)?.without_port())).iter().map(one).collect()
+    lacks(seat).iter().map(one).collect()
 }
 
 /// Renders the last hour's timeline. Each row is a string with one character per cell, oldest

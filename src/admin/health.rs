@@ -3,13 +3,11 @@
 use std::net::SocketAddr;
 
 use crate::admin::document::Component;
+use crate::admin::peers::Peers;
 use crate::admin::report::{Report, ReportedStorage};
-use crate::admin::state::{AdminState, source_name};
-use crate::election::group_view::NodeRole;
+use crate::diagnosis::snapshot::{Snapshot, Storage};
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::shown::ShownIncident;
-use crate::runtime::metrics::AnswerClass;
-use crate::upstream::endpoint::Endpoint;
 
 /// With more replicas, those that are up are only counted.
 const REPLICAS_LISTED_MAX: usize = 12;
@@ -45,29 +43,29 @@ impl Component {
 }
 
 /// Returns the number of replicas that are up in the groups that this node leads, and lists a few.
-pub fn replicas_up(state: &AdminState, open: &[ShownIncident]) -> (u64, Vec<Component>) {
-    let (now, mut all) = (state.clock.now(), Vec::new());
-    let (began, peers) = (state.clock.unix_now().before(now), state.peers.load());
+pub fn replicas_up(
+    snapshot: &Snapshot,
+    peers: &Peers,
+    open: &[ShownIncident],
+    ended: &[ShownIncident],
+) -> (u64, Vec<Component>) {
     let was_down_after = |replica: &Component, time: i64| {
-        let ended = state.ended_incidents();
-        let downs = open.iter().chain(&*ended).filter(|it| it.kind == Kind::LostStandby);
+        let downs = open.iter().chain(ended).filter(|it| it.kind == Kind::LostStandby);
         let mut downs = downs.map(|it| Component::unwell("down", it));
         downs.any(|down| down.is_same_as(replica) && down.since > Some(time))
     };
-    for group in state.groups.all().values().filter(|it| it.view().role == NodeRole::Leader) {
-        let (tenant, name) = group.name.labels();
-        let sources = group.sources();
-        let live = sources.all.iter().filter(|it| {
-            it.last_request().is_some() && !it.is_lost(now) && it.disproof().is_none()
-        });
+    let mut all = Vec::new();
+    for seat in snapshot.seats.iter().filter(|it| it.is_led()) {
+        let live =
+            seat.sources.iter().filter(|it| it.requests > 0 && !it.is_lost && !it.is_disproved);
         for source in live {
-            let role = if group.view().is_promoted(source.id) { "promoted" } else { "standby" };
-            let up = Component::up(&source_name(&source.name), None, role);
-            let up = Component { tenant: tenant.clone(), group: name.clone(), ..up };
-            let since = source.live_since().map(|live_since| {
+            let role = if seat.promoted == Some(source.id) { "promoted" } else { "standby" };
+            let (tenant, group) = seat.name.labels();
+            let up = Component { tenant, group, ..Component::up(&source.name, None, role) };
+            let since = source.live_since.map(|live_since| {
                 let inherited = peers.up_since(&up, live_since);
                 let inherited = inherited.filter(|since| !was_down_after(&up, *since));
-                inherited.unwrap_or(began.after(live_since).0)
+                inherited.unwrap_or(snapshot.time.unix_at(live_since).0)
             });
             all.push(Component { since, ..up });
         }
@@ -109,14 +107,13 @@ fn is_fault_of(storage: &str, incident: &ShownIncident) -> bool {
 }
 
 /// Returns what this node has seen of each storage.
-pub fn reported_storages(state: &AdminState) -> Vec<ReportedStorage> {
-    let ended = state.ended_incidents();
-    let one = |endpoint: &Endpoint| ReportedStorage {
-        name: endpoint.name.clone(),
-        is_tried: AnswerClass::ALL.iter().any(|it| state.endpoint_answers(endpoint, *it) > 0),
-        recovered: ended.iter().find(|it| is_fault_of(&endpoint.name, it)).and_then(|it| it.end),
+pub fn reported_storages(snapshot: &Snapshot, ended: &[ShownIncident]) -> Vec<ReportedStorage> {
+    let one = |Storage { name, answers, .. }: &Storage| ReportedStorage {
+        name: name.clone(),
+        is_tried: answers.iter().any(|it| it.1 > 0),
+        recovered: ended.iter().find(|it| is_fault_of(name, it)).and_then(|it| it.end),
     };
-    state.upstreams.load().endpoints.iter().filter(|it| !it.is_trial).map(|it| one(it)).collect()
+    snapshot.storages.iter().filter(|it| !it.is_trial).map(one).collect()
 }
 
 /// Lists this node's storages, by what any node has seen of them.
@@ -154,17 +151,18 @@ pub fn storages(
 }
 
 pub fn nodes(
-    state: &AdminState,
-    open: &[ShownIncident],
+    own: &Report,
     others: &[(SocketAddr, Report)],
+    members: &[SocketAddr],
+    open: &[ShownIncident],
 ) -> Vec<Component> {
     let gone = open
         .iter()
         .filter(|it| it.is_present(Kind::NodeGone) && it.node.is_none() && !it.name.is_empty());
     let mut all = Vec::from_iter(gone.map(|it| Component::unwell("down", it)));
-    all.push(Component::up("this node", Some(state.began_at.0), ""));
-    for address in state.cluster.iter().flat_map(|it| it.other_nodes().to_vec()) {
-        let report = others.iter().find(|it| it.0 == address).map(|it| &it.1);
+    all.push(Component::up("this node", own.began, ""));
+    for address in members {
+        let report = others.iter().find(|it| it.0 == *address).map(|it| &it.1);
         let text = if report.is_some_and(|it| it.ending) { "shutting down" } else { "" };
         all.push(Component::up(&address.to_string(), report.and_then(|it| it.began), text));
     }
@@ -221,7 +219,7 @@ mod tests {
                 UnixMillis(1000 * second),
             );
         }
-        let open = [ShownIncident::of(&tracker.open()[0], UnixMillis(230_000), |_| String::new())];
+        let open = [ShownIncident::of(tracker.open()[0], UnixMillis(230_000), |_| String::new())];
         assert_eq!(storages(&own, &[], &open)[0].state, "down again and again");
     }
 

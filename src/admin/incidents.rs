@@ -11,19 +11,16 @@ use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::admin::snapshot;
 use crate::admin::state::{AdminState, without_default_group};
-use crate::base::time::UnixMillis;
+use crate::diagnosis::snapshot::Snapshot;
 use crate::diagnosis::{all, node};
 use crate::election::source::GroupName;
 use crate::incidents::finding::Finding;
 use crate::incidents::kind::{Kind, Severity};
-use crate::incidents::shown::ShownIncident;
 use crate::incidents::tracker::Tracker;
-use crate::runtime::log::{Level, local_time};
+use crate::runtime::log::Level;
 
 /// The log gives times in seconds.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The status lists so many incidents that have ended: those of a bad night.
-const ENDED_SHOWN_MAX: usize = 50;
 
 pub struct IncidentThread {
     /// Dropping it stops the thread.
@@ -61,14 +58,8 @@ impl AdminState {
         all::unready_reasons(&snapshot::of(self))
     }
 
-    /// Looks at the node, logs what is new, and returns the open incidents, the most severe first.
-    pub fn open_incidents(&self) -> Vec<ShownIncident> {
-        let (tracker, now) = self.look();
-        tracker.open().iter().map(|it| ShownIncident::of(it, now, local_time)).collect()
-    }
-
-    /// Looks at the node, and logs what is new. Returns the tracker, and the time of the look.
-    fn look(&self) -> (MutexGuard<'_, Tracker>, UnixMillis) {
+    /// Looks at the node, and logs what is new. Returns the tracker, and what it has seen.
+    pub(super) fn look(&self) -> (MutexGuard<'_, Tracker>, Snapshot) {
         // Locked before the look, so that an older look can't follow a newer one. A panic ends the
         // process, so nobody finds the lock poisoned.
         let mut tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
@@ -78,11 +69,10 @@ impl AdminState {
             snapshot.seats.iter().any(|it| it.name == name && !it.is_led())
         });
         let mut findings = all::findings(&snapshot);
-        if self.has_only_default_group() {
+        if snapshot.has_only_default_group() {
             findings.iter_mut().for_each(|it| it.text = without_default_group(&it.text));
         }
-        let now = self.clock.unix_now();
-        for news in tracker.observe(findings, now) {
+        for news in tracker.observe(findings, snapshot.time.unix_now) {
             let level = match news.severity {
                 Severity::Well | Severity::Note => Level::Info,
                 Severity::Wrong => Level::Warn,
@@ -90,26 +80,12 @@ impl AdminState {
             };
             self.log.write(level, &news.line);
         }
-        (tracker, now)
-    }
-
-    /// Returns the incidents that have ended, the latest first.
-    pub fn ended_incidents(&self) -> Vec<ShownIncident> {
-        let tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
-        tracker
-            .ended()
-            .take(ENDED_SHOWN_MAX)
-            .map(|it| ShownIncident::of(it, self.clock.unix_now(), local_time))
-            .collect()
+        (tracker, snapshot)
     }
 
     /// Lets the incidents of acknowledged losses end at once.
     pub fn dismiss_losses(&self) {
         let mut tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
         tracker.dismiss(|it| it.kind == Kind::SamplesLost);
-    }
-
-    pub fn has_only_default_group(&self) -> bool {
-        self.groups.all().keys().all(|name| *name == GroupName::default())
     }
 }

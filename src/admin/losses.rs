@@ -2,18 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::state::AdminState;
-use crate::admin::{document, repair_offer, snapshot};
+use crate::admin::document;
 use crate::base::time::UnixMillis;
-use crate::diagnosis::losses::{is_repairable, words};
+use crate::diagnosis::losses::words;
 use crate::incidents::kind::Kind;
 use crate::incidents::loss_list::{GroupLabels, Loss};
 use crate::incidents::shown::ShownIncident;
 use crate::incidents::tracker::QUIET;
 
-pub fn by_group(losses: &[Loss]) -> BTreeMap<&GroupLabels, Vec<&Loss>> {
+pub fn by_group<'l>(losses: &[&'l Loss]) -> BTreeMap<&'l GroupLabels, Vec<&'l Loss>> {
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (group, loss) in losses.iter().filter_map(|it| Some((it.group.as_ref()?, it))) {
+    for (group, loss) in losses.iter().filter_map(|it| Some((it.group.as_ref()?, *it))) {
         all.entry(group).or_default().push(loss);
     }
     all
@@ -35,12 +34,10 @@ pub fn is_present(loss: &Loss, open: &[ShownIncident], now: UnixMillis) -> bool 
     loss.noted.is_none() || may_grow && (is_fresh || open.iter().any(is_its))
 }
 
-/// Renders one entry of the list of losses for the status.
-pub fn json(state: &AdminState, loss: &Loss, present: bool) -> document::Loss {
+/// Renders one entry of the list of losses for the status. `offer` has its repair command, and what that needs.
+pub fn json(loss: &Loss, present: bool, offer: Option<(String, String)>) -> document::Loss {
     let (tenant, group) = loss.group.clone().unzip();
-    let (repair, repair_needs) = is_repairable(&snapshot::listed(state, loss))
-        .then(|| repair_offer::of(state, loss))
-        .unzip();
+    let (repair, repair_needs) = offer.unzip();
     document::Loss {
         tenant,
         group,

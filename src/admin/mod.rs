@@ -3,14 +3,15 @@
 //! The listener has threads of its own and reads only shared state, so it answers when a core
 //! hangs. It forwards nothing. It starts before the node does: a long start must not fail a liveness probe.
 //!
-//! `snapshot.rs` reads the node for the [diagnosis](crate::diagnosis). `reporter.rs` exchanges reports
-//! and losses with the other nodes, and `summary.rs` builds the top of the page.
+//! Each page takes one look at the node: `snapshot.rs` reads the facts for the [diagnosis](crate::diagnosis),
+//! and `overview.rs` adds the incidents. Status, metrics, health and the report for other nodes are rendered
+//! from that. `reporter.rs` exchanges reports and losses, and `summary.rs` builds the top of the page.
 //!
 //! # To add a field to the status
 //!
-//! Its type goes into `document.rs`, and its value into `status.rs`, or into `summary.rs` for the
-//! top of the page. `page.html` and `src/ctl/table.rs` show it. A ledger's values reach the status
-//! through `LedgerStatus`, and values from other nodes through `report.rs` and `overview.rs`.
+//! Its fact goes into the [`Snapshot`](crate::diagnosis::snapshot::Snapshot), its type into `document.rs`, and
+//! its value into `status.rs`, or into `summary.rs` for the top of the page. `page.html` and `src/ctl/table.rs`
+//! show it. A ledger's values reach the status through `LedgerStatus`, and those of other nodes through `report.rs`.
 
 pub mod actions;
 mod completeness;
@@ -34,7 +35,6 @@ pub mod status;
 pub mod status_page;
 mod stream;
 mod summary;
-mod waiting;
 
 use std::io::{self, Write as _};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -54,6 +54,7 @@ use crate::base::limits::{
 };
 use crate::base::text::plain;
 use crate::base::time::Millis;
+use crate::diagnosis::all::unready_reasons;
 use crate::incidents::finding::Finding;
 use crate::incidents::shown::fault_lines;
 use crate::runtime::clock::unix_now;
@@ -68,6 +69,7 @@ use crate::wire::http::reply::Refusal;
 use crate::wire::http::storage_path::Purpose;
 
 use actions::{Action, ReloadConfig};
+use overview::Overview;
 use state::AdminState;
 use status_page::VARY;
 use stream::AdminStream;
@@ -491,11 +493,12 @@ fn answer_page(request: &AdminRequest, server: &AdminServer, state: &AdminState)
 
 /// Renders `/-/ready`. A ready node lists its remaining faults below the fixed first line.
 fn ready_page(state: &AdminState) -> Page {
-    let reasons = state.unready_reasons();
+    let Overview { snapshot, open, .. } = Overview::of(state);
+    let reasons = unready_reasons(&snapshot);
     if !reasons.is_empty() {
         return health_page(&reasons, "");
     }
-    let lines = [vec!["ready".to_owned()], fault_lines(&state.open_incidents())].concat();
+    let lines = [vec!["ready".to_owned()], fault_lines(&open)].concat();
     Page::text(PageStatus::Ok, &(lines.join("\n") + "\n"))
 }
 

@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 use crate::admin::overview::Overview;
 use crate::admin::peers::{ITEMS_MAX, Peers, REPORT_EVERY, split_report};
 use crate::admin::state::AdminState;
-use crate::admin::waiting::waiting_for_endpoint;
 use crate::base::text::shortened;
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::message::REPORT_BYTES_MAX;
+use crate::diagnosis::snapshot::Snapshot;
 use crate::incidents::loss_list::Loss;
 use crate::sender::destinations::First;
 use crate::sender::facts::Fact;
@@ -102,22 +102,14 @@ impl Reporter {
             let has_joined = self.receive_peer_reports(now);
             if now >= due || has_joined || woken != Err(RecvTimeoutError::Timeout) {
                 due = now.after(REPORT_EVERY);
-                self.report(has_joined);
-                self.cluster.set_delivering(self.is_delivering());
+                let overview = Overview::of(&self.state);
+                self.report(&overview, has_joined);
+                self.cluster.set_delivering(is_delivering(&overview.snapshot));
             }
             if woken == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
         }
-    }
-
-    /// Returns whether no request waits for an endpoint. A group's next leader would overtake it.
-    fn is_delivering(&self) -> bool {
-        let (state, upstreams) = (&self.state, self.state.upstreams.load());
-        let recent = state.clock.unix_now().before(QUEUED_BRIEFLY);
-        let mut oldest = upstreams.queues.iter().filter_map(|it| it.queue.depth().oldest());
-        oldest.all(|it| it >= recent)
-            && upstreams.endpoints.iter().all(|it| waiting_for_endpoint(state, it).is_empty())
     }
 
     /// Processes received reports and membership changes. Returns whether a node has joined.
@@ -162,12 +154,12 @@ impl Reporter {
 
     /// Sends this node's status and some losses to the other nodes. After a node `has_joined`, all
     /// losses are resent in batches.
-    fn report(&mut self, has_joined: bool) {
-        let since = std::mem::replace(&mut self.last_reported_at, self.state.clock.unix_now());
-        let overview = Overview::of(&self.state);
+    fn report(&mut self, overview: &Overview, has_joined: bool) {
+        let since = std::mem::replace(&mut self.last_reported_at, overview.snapshot.time.unix_now);
         // Leave out losses that are open-ended, where no source is pushing: the report has them as
         // faults. If this node died, other nodes would never see such a loss end.
-        let losses: Vec<&Loss> = overview.losses.iter().filter(|it| it.noted.is_some()).collect();
+        let losses = overview.snapshot.losses.iter().map(|it| &it.loss);
+        let losses = Vec::from_iter(losses.filter(|it| it.noted.is_some()));
         if has_joined || self.next_loss_index >= losses.len() {
             (self.next_loss_index, self.loss_catch_up_end_index) =
                 (0, if has_joined { losses.len() } else { 0 });
@@ -183,7 +175,7 @@ impl Reporter {
         };
         let sent = losses.iter().filter(has_changed).take(ITEMS_MAX).chain(repeated);
         let pieces = sent.map(|loss| json!({ "loss": loss.to_json() }));
-        let pieces = pieces.chain(split_report(&overview.report(&self.state)));
+        let pieces = pieces.chain(split_report(&overview.report()));
         for piece in pieces.chain(self.next_destinations()).chain(self.next_facts()) {
             // If the queue is full, the piece is left for the next report.
             encode_to_fit(piece)
@@ -212,6 +204,13 @@ impl Reporter {
         let next = self.unsent_facts.drain(..self.unsent_facts.len().min(ITEMS_MAX));
         next.map(|fact| json!({ "sender": fact })).collect()
     }
+}
+
+/// Returns whether no request waits for an endpoint. A group's next leader would overtake it.
+fn is_delivering(snapshot: &Snapshot) -> bool {
+    let recent = snapshot.time.unix_now.before(QUEUED_BRIEFLY);
+    snapshot.queues.iter().filter_map(|it| it.oldest).all(|it| it >= recent)
+        && !snapshot.has_waiting_requests()
 }
 
 /// Serializes one piece of a report, shortening its texts until it fits into a datagram.

@@ -1,21 +1,23 @@
-//! Reads the node's shared state into a [`Snapshot`], for the [diagnosis](crate::diagnosis).
+//! Reads the node's shared state into a [`Snapshot`].
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use crate::admin::state::{AdminState, core_tick_age, lossy_text};
-use crate::admin::{repair_offer, waiting};
-use crate::base::limits::{LOSS_ONGOING_FOR, SCRAPE_INTERVAL_MAX};
-use crate::base::time::Millis;
+use crate::admin::repair_offer;
+use crate::admin::state::{AdminState, lossy_text};
+use crate::base::limits::SCRAPE_INTERVAL_MAX;
+use crate::base::time::{Millis, Nanos};
 use crate::diagnosis::notes::Remarks;
 use crate::diagnosis::snapshot::{
-    Failover, ListedLoss, Process, Queue, Seat, Snapshot, Source, Storage, Time, WaitingSender,
+    Core, Failover, ListedLoss, Process, Queue, Seat, Snapshot, Source, Storage, Time,
+    WaitingSender,
 };
 use crate::election::clock_offset::ClockBasis;
 use crate::election::group_state::{GroupState, Naming};
-use crate::election::group_view::NodeRole;
+use crate::election::group_view::{NodeRole, PinState};
 use crate::election::replica_notes::Difference;
-use crate::election::source::GroupName;
+use crate::election::source::{GroupName, SourceName, Weight};
 use crate::election::source_state::SourceState;
 use crate::incidents::kind::Kind;
 use crate::incidents::loss_list::Loss;
@@ -23,6 +25,7 @@ use crate::ledger::io::context::Moment;
 use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::core::CoreHandle;
 use crate::runtime::log::local_time;
+use crate::runtime::metrics::AnswerClass;
 use crate::upstream::endpoint::{Endpoint, LastError};
 use crate::wire::http::rewrite::EndpointPath;
 
@@ -43,12 +46,13 @@ pub fn of(state: &AdminState) -> Snapshot {
     let largest_tenant = (!refusals.is_empty()).then(|| state.groups.largest_tenant()).flatten();
     let queues = upstreams.queues.iter().map(|it| Queue {
         storage: it.endpoint.clone(),
+        is_removed: it.is_removed,
         is_dir_removed: it.queue.is_dir_removed(),
+        is_in_use: it.is_in_use(),
+        bytes: it.queue.depth().bytes(),
+        requests: it.queue.depth().records(),
         oldest: it.queue.depth().oldest(),
     });
-    let recent = at.unix_now.before(LOSS_ONGOING_FOR);
-    let losses = context.losses.all();
-    let losses = losses.iter().filter(|it| it.node.is_none() && it.noted >= Some(recent));
     Snapshot {
         process: process(state),
         reach: state.listener.as_ref().map(|it| it.reach()),
@@ -59,7 +63,7 @@ pub fn of(state: &AdminState) -> Snapshot {
         cluster: state.peers.load().snapshot(at.now),
         storages: upstreams.endpoints.iter().map(|it| storage(state, it, at.now)).collect(),
         queues: queues.collect(),
-        losses: losses.map(|it| listed(state, it)).collect(),
+        losses: context.losses.all().into_iter().map(|it| listed(state, it)).collect(),
         ..of_groups(&state.ledgers, &upstreams.endpoints, at)
     }
 }
@@ -73,24 +77,34 @@ pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Mome
     let unreached = BTreeSet::from_iter(groups.values().filter_map(|it| it.unreached_leader(now)));
     let parents = BTreeSet::from_iter(groups.values().filter_map(|it| it.parent_group.as_ref()));
     let seat = |seat: &Arc<GroupState>| {
+        // Read the operator's request before the view. If the request is already gone, the view then
+        // shows its result.
+        let wish = seat.operator_request().map(|it| (it.wanted, it.since));
         let (view, first, ledger) =
             (**seat.view(), context.groups.first_seat(seat), ledgers.status(seat));
         let failover = ledger.handovers.iter().find(|it| it.seat == seat.id);
         let last = last_handovers.get(&seat.name);
         let last = last.filter(|it| it.cost.has_common_series == Some(false));
-        let sources = seat.sources();
+        let mut sources = seat.sources().all.clone();
+        sources.sort_by(|one, other| one.name.cmp(&other.name));
         // A source that is forwarded unread may write to several URLs.
         let is_compared = view.role == NodeRole::Leader
-            && (ledger.parses_bodies_since.is_some() || sources.all.len() > 1);
-        let promoted = sources.all.iter().find(|it| is_compared && view.is_promoted(it.id));
+            && (ledger.parses_bodies_since.is_some() || sources.len() > 1);
+        let promoted = sources.iter().find(|it| is_compared && view.is_promoted(it.id));
         let promoted = promoted.map(|it| &**it);
         Seat {
             name: seat.name.clone(),
             parent: seat.parent_group.clone(),
             role: view.role,
+            has_lease: seat.lease_ends().is_some_and(|end| now < end),
+            epoch: view.epoch,
             followed_at: first.followed_at(),
             promoted: view.promoted.map(|it| it.source),
-            sources: sources.all.iter().map(|it| source(it, promoted, endpoints, now)).collect(),
+            promoted_weight: view.promoted.map_or(Weight(0), |it| it.weight),
+            is_pinned: view.promoted.is_some() && view.pin == PinState::Pinned,
+            wish,
+            low_mark: seat.marks.low_mark.known(),
+            sources: sources.iter().map(|it| source(it, promoted, endpoints, now)).collect(),
             is_confirmed: first.naming() == Naming::Confirmed,
             silent_since: seat.silence().map(|it| it.since),
             silence_began: first.silence_began(),
@@ -122,14 +136,22 @@ pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Mome
         seats: groups.values().map(seat).collect(),
         lost_groups: lost.map(|it| (it.name, it.sources)).collect(),
         gap_wait: settings.gap_wait,
+        failback_delay: settings.failback_delay,
         ..Snapshot::default()
     }
 }
 
 pub fn process(state: &AdminState) -> Process {
     let now = state.clock.now();
+    // Relaxed: the values guard no other data.
+    let cores = state.cores.iter().map(|core| Core {
+        connections: core.load.connections.load(Ordering::Relaxed),
+        tick_age: now.since(Millis(core.load.last_tick.load(Ordering::Relaxed))),
+        longest_turn: Nanos(core.load.longest_turn.load(Ordering::Relaxed)),
+    });
     Process {
-        core_tick_ages: state.cores.iter().map(|core| core_tick_age(core, now)).collect(),
+        began_at: state.began_at,
+        cores: cores.collect(),
         is_ending: state.is_ending(),
         is_joining: state.cluster.as_ref().is_some_and(|cluster| !cluster.is_settled()),
     }
@@ -149,18 +171,28 @@ pub fn remarks(state: &AdminState) -> Remarks {
     }
 }
 
-pub fn listed(state: &AdminState, loss: &Loss) -> ListedLoss {
+fn listed(state: &AdminState, loss: Loss) -> ListedLoss {
     let groups = state.groups.all();
     let group = loss.group.as_ref().and_then(|it| groups.get(&GroupName::of_labels(it)));
     ListedLoss {
-        loss: loss.clone(),
-        is_of_agents: repair_offer::is_of_agents(state, loss),
+        is_of_agents: repair_offer::is_of_agents(state, &loss),
         is_of_first_shard: group.is_some_and(|it| !it.seats.is_empty()),
+        loss,
     }
 }
 
 fn storage(state: &AdminState, endpoint: &Endpoint, now: Millis) -> Storage {
-    let waiting = waiting::waiting_for_endpoint(state, endpoint).into_iter().map(|waiting| {
+    let (losses, upstreams) = (&state.ledgers.context.losses, state.upstreams.load());
+    let given_up_at = |source| losses.last_given_up(&state.known_sources.group_of(source)?);
+    let mut waiting = endpoint.history.waiting.by_source(given_up_at, now);
+    if let Some(it) = upstreams.queues.iter().find(|it| it.endpoint == endpoint.name) {
+        waiting.extend(it.queue.depth().waiting().iter().cloned());
+    }
+    let answers = |class: &AnswerClass| {
+        let counts = state.all_counters().map(|it| it.endpoint_answers(endpoint.id.0, *class));
+        (class.name(), counts.sum())
+    };
+    let waiting = waiting.into_iter().map(|waiting| {
         let names = state.known_sources.find(waiting.source).map(|known| {
             let (tenant, group) = (known.names.tenant.clone(), known.names.group.clone());
             (GroupName { tenant, group }, known.names.source.clone())
@@ -170,7 +202,10 @@ fn storage(state: &AdminState, endpoint: &Endpoint, now: Millis) -> Storage {
     let (last_error, history) = (endpoint.last_error.last(), &endpoint.history);
     Storage {
         name: endpoint.name.clone(),
-        has_address: !endpoint.addresses.now().is_empty(),
+        is_trial: endpoint.is_trial,
+        addresses: endpoint.addresses.now().to_vec(),
+        answers: AnswerClass::ALL.iter().map(answers).collect(),
+        dropped_samples: endpoint.relabelling.dropped_samples(),
         timeout: endpoint.remote_timeout,
         has_answered_since: last_error.iter().any(|it| history.waiting.is_answered_since(it.0)),
         accepted_at: history.conflicts.taken_at(),
@@ -200,12 +235,26 @@ fn source(
     Source {
         id: source.id,
         name: source.name_without_port.clone(),
+        has_lasting_name: !matches!(source.name, SourceName::Connection(..)),
+        weight: source.heard().weight,
+        address: source.heard().address,
+        requests: source.requests(),
+        newest_sample: source.newest_sample(),
+        is_connected: presence.connected,
+        is_in_flight: presence.in_flight,
+        silence: presence.silence(now),
+        lost_after: source.lost_after(),
+        failover_timeout: source.failover_timeout(),
         last_heard: presence.last_heard,
         is_only_expected: source.is_only_expected(),
         is_lost: source.is_lost(now),
         is_live: source.is_live(),
         live_since: source.live_since(),
         is_refused: presence.refused,
+        is_throttled: source.is_throttled(),
+        lacks_series: source.lacks_series(),
+        is_held_back: source.start().is_held_back,
+        is_disproved: source.disproof().is_some(),
         certainty: source.certainty(),
         targets_fate: source.targets_fate(),
         is_unplaced: !source.is_placed() && source.newest_sample().is_some(),

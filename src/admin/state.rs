@@ -3,7 +3,6 @@
 //! Everything is read directly, without messaging other threads, so a hung thread hides nothing.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -13,22 +12,20 @@ use crate::admin::listener::Listener;
 use crate::admin::peers::Peers;
 use crate::admin::reloads::ReloadStatus;
 use crate::base::text::is_hidden;
-use crate::base::time::{Millis, UnixMillis};
+use crate::base::time::UnixMillis;
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::election::group_state::GroupRegistry;
-use crate::election::group_state::GroupState;
-use crate::election::source::{GroupName, SourceName};
+use crate::election::source::SourceName;
 use crate::incidents::finding::DEFAULT_GROUP;
 use crate::incidents::tracker::Tracker;
 use crate::journal::io::writer::SharedWriter;
 use crate::ledger::io::registry::LedgerRegistry;
-use crate::ledger::reports::status::HandoverUnderWay;
 use crate::proxy::core::CoreHandle;
 use crate::queue::io::handle::QueueHandle;
 use crate::runtime::clock::Clock;
 use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
-use crate::runtime::metrics::{AnswerClass, Counter, Counters};
+use crate::runtime::metrics::{Counter, Counters};
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::tenant::TenantHeaders;
@@ -67,8 +64,6 @@ pub struct AdminState {
     /// The process is shutting down.
     pub is_ending: AtomicBool,
 }
-
-pub type GroupsByName = BTreeMap<GroupName, Arc<GroupState>>;
 
 /// Endpoints and queues, which a reload may change.
 #[derive(Default)]
@@ -121,20 +116,10 @@ impl AdminState {
         self.all_counters().map(|counters| counters.value(counter)).sum()
     }
 
-    /// Counts an endpoint's responses of one class over all threads.
-    pub fn endpoint_answers(&self, endpoint: &Endpoint, class: AnswerClass) -> u64 {
-        self.all_counters().map(|counters| counters.endpoint_answers(endpoint.id.0, class)).sum()
-    }
-
     pub fn all_counters(&self) -> impl Iterator<Item = &Counters> {
         let cores = self.cores.iter().map(|core| &core.counters);
         let senders = self.sender_counters.iter().filter_map(OnceLock::get);
         cores.chain(self.counters.iter().chain(senders).map(|counters| &**counters))
-    }
-
-    /// The oldest hand-over of a seat that has not ended.
-    pub fn handover_under_way(&self, seat: &Arc<GroupState>) -> Option<HandoverUnderWay> {
-        self.ledgers.status(seat).handovers.iter().find(|it| it.seat == seat.id).cloned()
     }
 
     pub fn set_shutting_down(&self) {
@@ -146,12 +131,6 @@ impl AdminState {
         // Relaxed: see `set_shutting_down`.
         self.is_ending.load(Ordering::Relaxed)
     }
-}
-
-/// Returns the time since a core last reported that it is alive.
-pub fn core_tick_age(core: &CoreHandle, now: Millis) -> Millis {
-    // Relaxed: the timestamp guards no other data.
-    now.since(Millis(core.load.last_tick.load(Ordering::Relaxed)))
 }
 
 /// Converts a name to text, replacing invalid UTF-8.

@@ -35,7 +35,7 @@ impl Millis {
 
 /// Milliseconds since 1970 by the wall clock, as in the timestamp of a sample. They must never be
 /// mixed with [`Millis`], which decide whether a source is alive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixMillis(pub i64);
 
 impl UnixMillis {

@@ -60,10 +60,10 @@ fn of_seat(seat: &Seat, snapshot: &Snapshot) -> Vec<Finding> {
 /// Lists the reasons why this node is not ready. One faulty group among several is not a
 /// reason: a load balancer would divert the healthy groups too.
 pub fn unready_reasons(snapshot: &Snapshot) -> Vec<Finding> {
-    let Snapshot { process, storages, queues, seats, time, .. } = snapshot;
+    let Snapshot { process, storages, seats, time, .. } = snapshot;
     let mut reasons = node::of_process(process);
     // An endpoint with a queue needs no address yet: its requests are stored anyway.
-    let direct = storages.iter().filter(|it| queues.iter().all(|queue| queue.storage != it.name));
+    let direct = storages.iter().filter(|it| snapshot.queue_of(it).is_none());
     reasons.extend(direct.filter_map(storage::missing_address));
     let stuck_failover = |seat: &Seat| {
         let health = Some(seat.ledger.endpoint_health).filter(|it| *it == EndpointHealth::Down);

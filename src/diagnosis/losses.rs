@@ -9,10 +9,10 @@ use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss::{Loss, LossCause, QUEUE_FULL_MESSAGE};
 use crate::wire::http::meaning::{Meaning, WriteAnswer};
 
-/// Reports a loss that has grown. A silence is reported by its group.
+/// Reports a loss of this node that has grown lately. A silence is reported by its group.
 pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
     let loss = &listed.loss;
-    let noted = loss.noted.filter(|_| loss.acknowledged.is_none())?;
+    let noted = loss.noted.filter(|_| loss.node.is_none() && loss.is_ongoing(time.unix_now))?;
     let verb = if loss.samples.saturating_add(loss.requests) == 1 { "was" } else { "were" };
     let place = loss.group.as_ref().map(|it| describe_group(&it.0, &it.1));
     let group = place.as_ref().map(|it| format!(" of {it}")).unwrap_or_default();

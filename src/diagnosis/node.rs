@@ -13,8 +13,9 @@ const THAWED_WITHIN: Millis = Millis(1_500);
 /// Lists the reasons why the process is not healthy.
 pub fn unhealthy_reasons(process: &Process) -> Vec<Finding> {
     // Cores that have shut down no longer tick.
-    let ages = process.core_tick_ages.iter().enumerate().filter(|_| !process.is_ending);
-    let stuck = ages.filter(|(_, age)| **age >= CORE_STUCK).map(|(core, age)| {
+    let ages =
+        process.cores.iter().map(|it| it.tick_age).enumerate().filter(|_| !process.is_ending);
+    let stuck = ages.filter(|(_, age)| *age >= CORE_STUCK).map(|(core, age)| {
         let text = format!("the worker thread of core {core} has not responded for {age}");
         let timing = Timing::Suspicion { after: THAWED_WITHIN };
         Finding { timing, ..Kind::CoreStuck.found(text).aspect(core) }

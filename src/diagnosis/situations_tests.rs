@@ -12,11 +12,11 @@ use crate::diagnosis::losses::{self, is_repairable};
 use crate::diagnosis::senders;
 use crate::diagnosis::snapshot::*;
 use crate::election::clock_offset::ClockBasis;
-use crate::election::group_view::{Cause, NodeRole};
+use crate::election::group_view::{Cause, Epoch, NodeRole};
 use crate::election::lost_standby::LostStandby;
 use crate::election::replica_notes::ReplicaNote;
 use crate::election::seat_history::SeatFlapping;
-use crate::election::source::{Certainty, GroupName, SourceId, SourceName, TargetsFate};
+use crate::election::source::{Certainty, GroupName, SourceId, SourceName, TargetsFate, Weight};
 use crate::incidents::finding::Reach;
 use crate::incidents::kind::Kind;
 use crate::incidents::loss::{Loss, LossCause, QUEUE_FULL_MESSAGE, SKIPPED_MESSAGE};
@@ -47,12 +47,26 @@ fn healthy(now: u64) -> Snapshot {
     let source = |id, name: &str| Source {
         id,
         name: name.into(),
+        has_lasting_name: true,
+        weight: Weight(1),
+        address: ([10, 0, 0, 9], 1).into(),
+        requests: 1,
+        newest_sample: None,
+        is_connected: true,
+        is_in_flight: false,
+        silence: Millis(0),
+        lost_after: None,
+        failover_timeout: second(30),
         last_heard: second(now),
         is_lost: false,
         is_live: true,
         is_only_expected: false,
         live_since: Some(second(1)),
         is_refused: false,
+        is_throttled: false,
+        lacks_series: false,
+        is_held_back: false,
+        is_disproved: false,
         certainty: None,
         targets_fate: TargetsFate::Unwatched,
         is_unplaced: false,
@@ -69,8 +83,14 @@ fn healthy(now: u64) -> Snapshot {
         name: GroupName { group: (*b"g").into(), ..GroupName::default() },
         parent: None,
         role: NodeRole::Leader,
+        has_lease: false,
+        epoch: Epoch::FIRST,
         followed_at: None,
         promoted: Some(A),
+        promoted_weight: Weight(1),
+        is_pinned: false,
+        wish: None,
+        low_mark: None,
         sources: vec![source(A, "a"), source(B, "b")],
         is_confirmed: true,
         silent_since: None,
@@ -87,8 +107,12 @@ fn healthy(now: u64) -> Snapshot {
         unrelated: None,
         ledger: Arc::default(),
     };
-    let storage =
-        Storage { name: "s".into(), has_address: true, timeout: second(30), ..Storage::default() };
+    let storage = Storage {
+        name: "s".into(),
+        addresses: vec![([10, 0, 0, 8], 1).into()],
+        timeout: second(30),
+        ..Storage::default()
+    };
     Snapshot {
         time: Time { now: second(now), unix_now: unix(now), ..Time::default() },
         reach: Some(Reach { admin: "10.0.0.1:1".into(), login: String::new() }),
@@ -204,6 +228,10 @@ impl Snapshot {
         (promoted.certainty, promoted.has_sent_up) = (Some(Certainty::Certain), has_sent_up);
     }
 
+    fn stall(&mut self, tick_age: Millis) {
+        self.process.cores.push(Core { tick_age, ..Core::default() });
+    }
+
     fn lose_node(&mut self, at: u64) {
         let address = ([10, 0, 0, 2], 1).into();
         self.cluster.gone.push(Departure {
@@ -257,7 +285,7 @@ const SITUATIONS: &[Situation] = &[
         it.storages.push(Storage { name: "t".into(), ..it.storages[0].clone() });
     }, "storage 's' is failing (and 1 more problem)", &[]),
     ("a name that does not resolve", |it| {
-        it.storages[0].has_address = false;
+        it.storages[0].addresses.clear();
         it.wait(WaitingPlace::Source, NOW, "can't be reached: no address");
     }, "storage 's' is not found in DNS", &[]),
     ("a wrong password", |it| {
@@ -451,7 +479,7 @@ fn spans(change: impl Fn(&mut Snapshot, u64)) -> Vec<(i64, Option<i64>)> {
         look(&mut tracker, &snapshot);
     }
     let (open, passed) = (tracker.open(), |at: UnixMillis| at.0 / 1000 - NOW as i64);
-    tracker.ended().chain(&open).map(|it| (passed(it.start), it.end.map(passed))).collect()
+    tracker.ended().chain(open).map(|it| (passed(it.start), it.end.map(passed))).collect()
 }
 
 #[test]
@@ -634,8 +662,8 @@ fn a_node_is_unready_for_a_stuck_core_or_for_all_its_groups_but_not_for_one() {
         change(&mut snapshot);
         Vec::from_iter(unready_reasons(&snapshot).into_iter().map(|it| it.key.kind))
     };
-    assert_eq!(reasons(|it| it.process.core_tick_ages = vec![Millis(4_999)]), []);
-    assert_eq!(reasons(|it| it.process.core_tick_ages = vec![second(5)]), [Kind::CoreStuck]);
+    assert_eq!(reasons(|it| it.stall(Millis(4_999))), []);
+    assert_eq!(reasons(|it| it.stall(second(5))), [Kind::CoreStuck]);
     assert_eq!(reasons(|it| it.seat().role = NodeRole::LeaderGone), [Kind::NoLeader]);
     let one_of_two = |it: &mut Snapshot| {
         it.seats.push(Seat { role: NodeRole::LeaderGone, ..it.seats[0].clone() })

@@ -1,16 +1,19 @@
 //! The facts about a node at one moment, as plain values. `admin/snapshot.rs` reads them.
+//!
+//! Findings, status, metrics and the report for other nodes all come from these, so they can't disagree.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::base::source_key::SourceKey;
-use crate::base::time::{Millis, UnixMillis};
+use crate::base::time::{Millis, Nanos, UnixMillis};
 use crate::election::clock_offset::ClockBasis;
-use crate::election::group_view::NodeRole;
+use crate::election::group_view::{Epoch, NodeRole};
 use crate::election::lost_standby::LostStandby;
+use crate::election::promotion::WantedSource;
 use crate::election::replica_notes::{Difference, ReplicaNote};
 use crate::election::seat_history::SeatFlapping;
-use crate::election::source::{Certainty, GroupName, SourceId, TargetsFate};
+use crate::election::source::{Certainty, GroupName, SourceId, TargetsFate, Weight};
 use crate::incidents::finding::{Finding, Reach};
 use crate::incidents::kind::Kind;
 use crate::incidents::loss::Loss;
@@ -42,9 +45,10 @@ pub struct Snapshot {
     pub lost_groups: Vec<(GroupName, Arc<LostStandby>)>,
     /// The groups that an operator has retired, and when. An open connection keeps one in `seats`.
     pub retirements: Vec<(GroupName, UnixMillis)>,
-    /// This node's losses that have grown lately.
+    /// The losses of all nodes, the withdrawn ones too. The one that has grown last comes first.
     pub losses: Vec<ListedLoss>,
     pub gap_wait: Millis,
+    pub failback_delay: Option<Millis>,
 }
 
 /// The moment of a snapshot. `now` counts from the start of the process.
@@ -58,10 +62,19 @@ pub struct Time {
 
 #[derive(Clone, Debug, Default)]
 pub struct Process {
-    /// For each core, the time since it last reported that it is alive.
-    pub core_tick_ages: Vec<Millis>,
+    pub began_at: UnixMillis,
+    pub cores: Vec<Core>,
     pub is_ending: bool,
     pub is_joining: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Core {
+    pub connections: u64,
+    /// The time since it last reported that it is alive.
+    pub tick_age: Millis,
+    /// The longest recent time for which its work kept new requests waiting.
+    pub longest_turn: Nanos,
 }
 
 /// The time and the message of an error.
@@ -103,7 +116,13 @@ pub struct InheritedOutage {
 #[derive(Clone, Debug, Default)]
 pub struct Storage {
     pub name: String,
-    pub has_address: bool,
+    pub is_trial: bool,
+    /// Empty until its host name is resolved.
+    pub addresses: Vec<SocketAddr>,
+    /// The number of its answers by the label of their class, such as `2xx` or `timeout`.
+    pub answers: Vec<(&'static str, u64)>,
+    /// The samples that its `write_relabel_configs` have dropped.
+    pub dropped_samples: u64,
     pub timeout: Millis,
     pub last_error: Option<LastError>,
     /// Some request has got a final response after `last_error`.
@@ -128,7 +147,13 @@ pub struct WaitingSender {
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     pub storage: String,
+    /// Its storage has been removed from the configuration.
+    pub is_removed: bool,
     pub is_dir_removed: bool,
+    /// A queue for outages is not in use while it is empty.
+    pub is_in_use: bool,
+    pub bytes: u64,
+    pub requests: u64,
     /// The arrival of its oldest request.
     pub oldest: Option<UnixMillis>,
 }
@@ -149,9 +174,20 @@ pub struct Seat {
     /// The group, if this is a further seat.
     pub parent: Option<GroupName>,
     pub role: NodeRole,
+    /// This node leads by a lease that has not run out.
+    pub has_lease: bool,
+    pub epoch: Epoch,
     /// When another node last led the group.
     pub followed_at: Option<Millis>,
     pub promoted: Option<SourceId>,
+    /// The weight with which that source was promoted.
+    pub promoted_weight: Weight,
+    pub is_pinned: bool,
+    /// An operator's pending request, and its time.
+    pub wish: Option<(WantedSource, UnixMillis)>,
+    /// All older samples have been delivered.
+    pub low_mark: Option<UnixMillis>,
+    /// In the order of their names.
     pub sources: Vec<Source>,
     /// The group's name is known to be its senders' own, and no target's.
     pub is_confirmed: bool,
@@ -189,6 +225,20 @@ pub struct Source {
     pub id: SourceId,
     /// The name without a client's port, which changes.
     pub name: Arc<str>,
+    /// False for a source that is known only by its connection.
+    pub has_lasting_name: bool,
+    pub weight: Weight,
+    pub address: SocketAddr,
+    /// Its requests to this process.
+    pub requests: u64,
+    pub newest_sample: Option<UnixMillis>,
+    pub is_connected: bool,
+    pub is_in_flight: bool,
+    /// The time since its last request, or since the response to that.
+    pub silence: Millis,
+    /// The silence after which it is lost here, and at a node that takes over.
+    pub lost_after: Option<Millis>,
+    pub failover_timeout: Millis,
     /// 0 if it has pushed nothing yet.
     pub last_heard: Millis,
     /// It has not pushed since this node took over, and `last_heard` is the time of that.
@@ -198,6 +248,14 @@ pub struct Source {
     pub live_since: Option<Millis>,
     /// Its last request must be retried.
     pub is_refused: bool,
+    /// Its last response was a 429.
+    pub is_throttled: bool,
+    /// It has too few of a replica's series to be promoted.
+    pub lacks_series: bool,
+    /// It has just started, and the promoted source is older.
+    pub is_held_back: bool,
+    /// It has turned out to stand for no sender.
+    pub is_disproved: bool,
     pub certainty: Option<Certainty>,
     pub targets_fate: TargetsFate,
     /// It may still get a seat of its own.
@@ -216,6 +274,21 @@ pub struct Source {
     pub other_credentials: Vec<&'static str>,
     /// The parts of its URLs that reach a storage, and differ from the promoted source's.
     pub other_destination: Vec<Difference>,
+}
+
+impl Snapshot {
+    pub fn has_only_default_group(&self) -> bool {
+        self.seats.iter().all(|it| it.name == GroupName::default())
+    }
+
+    /// Returns whether a request waits for some storage.
+    pub fn has_waiting_requests(&self) -> bool {
+        self.storages.iter().any(|it| !it.waiting.is_empty())
+    }
+
+    pub fn queue_of(&self, storage: &Storage) -> Option<&Queue> {
+        self.queues.iter().find(|it| it.storage == storage.name)
+    }
 }
 
 impl Time {
@@ -253,7 +326,7 @@ impl Seat {
     }
 
     pub fn is_leaderless(&self) -> bool {
-        matches!(self.role, NodeRole::LeaderUnknown | NodeRole::LeaderGone)
+        self.role.is_leaderless()
     }
 
     /// Returns whether the group has a name, which declares its sources to be replicas.
@@ -272,5 +345,16 @@ impl Seat {
     /// Returns the flow of the promoted source. `None`: nothing of it is delayed.
     pub fn flow(&self) -> Option<&PromotedFlow> {
         self.ledger.flows.iter().find(|it| self.source(it.source).is_some())
+    }
+
+    /// Returns how much later than its arrival the promoted source's data is stored.
+    pub fn promoted_delay(&self, now: Millis) -> Millis {
+        self.flow().map_or(Millis(0), |it| now.since(it.delayed_since))
+    }
+}
+
+impl Source {
+    pub fn was_heard(&self) -> bool {
+        self.last_heard != Millis(0)
     }
 }

@@ -182,8 +182,8 @@ pub(super) fn all(snapshot: &Snapshot) -> Vec<Finding> {
 }
 
 /// Reports that the endpoint's host name has not been resolved.
-pub(super) fn missing_address(Storage { name, has_address, .. }: &Storage) -> Option<Finding> {
-    (!has_address).then(|| {
+pub(super) fn missing_address(Storage { name, addresses, .. }: &Storage) -> Option<Finding> {
+    addresses.is_empty().then(|| {
         let text = format!("the host name of storage '{name}' can't be resolved");
         Kind::NoAddress.found(text).of("storage", name).part_of(problem(name, "can't be reached"))
     })
@@ -346,6 +346,7 @@ fn rejection(storage: &Storage, losses: &[ListedLoss], time: Time) -> Option<Fin
     let found = error(storage, message).happened(happened);
     let is_its = |ListedLoss { loss, .. }: &ListedLoss| {
         (loss.cause, loss.endpoint.as_ref()) == (LossCause::Rejected, Some(&storage.name))
+            && loss.node.is_none()
             && loss.noted >= Some(happened.before(QUIET))
     };
     let meaning = WriteAnswer::of_message(message).map_or(Meaning::Rejected, |it| it.meaning);

@@ -7,17 +7,14 @@
 //!
 //! For two minutes after a takeover, a target that a replica does not scrape opens no incident.
 
-use std::collections::BTreeMap;
-
 use crate::base::limits::RESHARD_MAX;
 use crate::base::text::counted;
 use crate::base::time::UnixMillis;
 use crate::diagnosis::snapshot::{Seat, Time};
 use crate::diagnosis::words::describe_group;
-use crate::election::source::SourceId;
 use crate::incidents::finding::{Finding, Timing};
 use crate::incidents::kind::{Kind, Severity};
-use crate::ledger::reports::survey::{ProblemTarget, SourceSurvey, TargetCount, TargetProblem};
+use crate::ledger::reports::survey::{ProblemTarget, TargetCount, TargetProblem};
 use crate::sender::group_values::TARGETS_SHOWN_AFTER;
 
 /// Placeholder for a target whose `up` series has not arrived since the problem was noticed.
@@ -45,12 +42,10 @@ enum Effect {
     OneFormStored,
 }
 
-/// Lists the lacks of each source of a seat. `name_of` returns `None` for a source of another seat.
-pub fn lacks(
-    surveys: &BTreeMap<SourceId, SourceSurvey>,
-    name_of: impl Fn(SourceId) -> Option<String>,
-) -> Vec<Lack<'_>> {
-    let name = |id| name_of(id).map(|it| it.escape_debug().to_string());
+/// Lists the lacks of each source of a seat.
+pub fn lacks(seat: &Seat) -> Vec<Lack<'_>> {
+    let surveys = &*seat.ledger.survey;
+    let name = |id| seat.source(id).map(|it| it.name.escape_debug().to_string());
     let targets = |count: usize| counted(count as u64, "target");
     let mut all = Vec::new();
     for (id, survey) in surveys.iter().filter(|(_, it)| !it.targets.worst.is_empty()) {
@@ -157,6 +152,5 @@ pub(super) fn findings(seat: &Seat, time: Time) -> Vec<Finding> {
         let timing = if is_uncertain { Timing::ONLY_IF_OPEN } else { found.timing };
         Finding { severity, timing, ..found.unless_outage() }
     };
-    let all = lacks(&seat.ledger.survey, |id| Some(seat.source(id)?.name.to_string()));
-    all.into_iter().filter(|it| it.effect != Effect::Intended).map(sentence).collect()
+    lacks(seat).into_iter().filter(|it| it.effect != Effect::Intended).map(sentence).collect()
 }

@@ -172,7 +172,7 @@ mod tests {
     use crate::incidents::tracker::Tracker;
 
     fn first_open(tracker: &Tracker, now: UnixMillis) -> ShownIncident {
-        ShownIncident::of(&tracker.open()[0], now, |at| at.0.to_string())
+        ShownIncident::of(tracker.open()[0], now, |at| at.0.to_string())
     }
 
     #[test]

@@ -103,8 +103,8 @@ impl Tracker {
     }
 
     /// Returns the open incidents, the most severe first.
-    pub fn open(&self) -> Vec<Incident> {
-        let mut all = Vec::from_iter(self.open.values().filter(|it| it.told.is_some()).cloned());
+    pub fn open(&self) -> Vec<&Incident> {
+        let mut all = Vec::from_iter(self.open.values().filter(|it| it.told.is_some()));
         all.sort_by_key(|it| std::cmp::Reverse(it.finding.severity));
         all
     }

@@ -58,7 +58,6 @@ use crate::ledger::rule::{LedgerRole, TrackedSince};
 use crate::ledger::shard_series::ShardSeries;
 use crate::ledger::state::clocks::Clocks;
 use crate::ledger::state::counts::{GroupCounts, SampleCounts};
-use crate::ledger::state::flow::PromotedFlow;
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::label_watch::{LabelWatch, WatchContext};
 use crate::ledger::state::sources::Slot;
@@ -83,18 +82,6 @@ pub struct PublishedLedgerState {
     /// Label values that count as equal, because they only distinguish replicas.
     pub aliases: ArcSwap<Vec<Alias>>,
     pub status: ArcSwap<LedgerStatus>,
-}
-
-impl LedgerStatus {
-    /// Returns the flow of a seat's promoted source. `None`: nothing of it is delayed.
-    pub fn flow_of(&self, seat: &GroupState) -> Option<&PromotedFlow> {
-        self.flows.iter().find(|it| seat.source_name(it.source).is_some())
-    }
-
-    /// Returns how much later than its arrival the data of a seat's promoted source is stored.
-    pub fn promoted_delay(&self, seat: &GroupState, now: Millis) -> Millis {
-        self.flow_of(seat).map_or(Millis(0), |it| now.since(it.delayed_since))
-    }
 }
 
 /// The outcome of an incoming request.
