@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
-use saphyr_parser::{Event, Parser, ScalarStyle, Span};
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span};
 
 use crate::base::limits::{CONFIG_BARE_INDICATORS_MAX, CONFIG_BYTES_MAX, CONFIG_DEPTH_MAX};
 use crate::base::text::decode;
@@ -75,33 +75,20 @@ pub fn read(bytes: &[u8]) -> Result<YamlNode, YamlFault> {
     }
     let text = &*text_of(bytes)?;
     let (masked, indicators) = mask_bare_indicators(text);
-    let mut builder = Builder::default();
-    for event in Parser::new_from_str(&masked) {
-        match event {
-            Ok((mut event, span)) => {
-                // The span begins at the value's anchor, if it has one.
-                if let Event::Scalar(value, ..) = &mut event
-                    && let Some((_, indicator)) = indicators
-                        .range(span.start.index()..)
-                        .next()
-                        .filter(|(at, _)| **at < span.end.index())
-                    && let Some(rest) = value.strip_prefix(INDICATOR_MASK)
-                {
-                    *value = format!("{indicator}{rest}").into();
-                }
-                builder.on_event(event, span)?;
-            }
-            Err(error) => {
-                let (info, line) = (error.info(), error.marker().line().max(1));
-                let with_cause = find_bad_whitespace(text, line)
-                    .or_else(|| find_missing_colon(text, line, info));
-                return Err(with_cause.unwrap_or_else(|| {
-                    fault(line, format_args!("is not YAML: {info}{}", hint(info)))
-                }));
-            }
-        }
-    }
-    match builder.root {
+    let mut events = Parser::new_from_str(&masked).map(|event| {
+        let (event, span) = event.map_err(|error| syntax_fault(text, &error))?;
+        Ok((unmasked(event, span, &indicators), span.start.line().max(1)))
+    });
+    let mut builder = Builder {
+        events: &mut events,
+        has_document: false,
+        anchored: HashMap::new(),
+        copied_bytes: 0,
+    };
+    let root = builder.next_node(0)?;
+    // The rest of the file may hold a fault, or a second document.
+    builder.next_node(0)?;
+    match root {
         Some(YamlNode { value: YamlValue::Null, .. }) | None => {
             Err(YamlFault { line: None, what: "is empty".to_owned() })
         }
@@ -124,6 +111,27 @@ fn mask_bare_indicators(text: &str) -> (String, BTreeMap<usize, char>) {
         indicators.insert(index, indicator);
     }
     (masked, indicators)
+}
+
+/// Puts a hidden `|` or `>` back at the beginning of its value.
+fn unmasked<'t>(mut event: Event<'t>, span: Span, indicators: &BTreeMap<usize, char>) -> Event<'t> {
+    // The span begins at the value's anchor, if it has one.
+    if let Event::Scalar(value, ..) = &mut event
+        && let Some((at, indicator)) = indicators.range(span.start.index()..).next()
+        && *at < span.end.index()
+        && let Some(rest) = value.strip_prefix(INDICATOR_MASK)
+    {
+        *value = format!("{indicator}{rest}").into();
+    }
+    event
+}
+
+/// Turns the parser's error into a fault that names the likely cause, at the cause's line.
+fn syntax_fault(text: &str, error: &ScanError) -> YamlFault {
+    let (info, line) = (error.info(), error.marker().line().max(1));
+    let with_cause =
+        find_bad_whitespace(text, line).or_else(|| find_missing_colon(text, line, info));
+    with_cause.unwrap_or_else(|| fault(line, format_args!("is not YAML: {info}{}", hint(info))))
 }
 
 fn fault(line: usize, what: impl ToString) -> YamlFault {
@@ -190,121 +198,83 @@ fn find_missing_colon(text: &str, line: usize, info: &str) -> Option<YamlFault> 
 }
 
 /// Builds the tree of `YamlNode`s from the parser's events.
-#[derive(Default)]
-struct Builder {
-    root: Option<YamlNode>,
-    /// Open lists and maps, outermost first.
-    open: Vec<OpenNode>,
-    /// The nodes that have a YAML anchor (`&name`), by the parser's ID of the anchor.
+struct Builder<'b, 't> {
+    /// Each event with its line.
+    events: &'b mut dyn Iterator<Item = Result<(Event<'t>, usize), YamlFault>>,
+    has_document: bool,
+    /// The nodes that have a YAML anchor (`&name`), by the parser's ID of the anchor. A node is only
+    /// entered when it is complete, so there are no cycles.
     anchored: HashMap<usize, YamlNode>,
-    /// Bytes that aliases have copied.
+    /// Bytes that anchors and aliases have copied.
     copied_bytes: usize,
 }
 
-/// A YAML list or map whose end has not been parsed yet.
-struct OpenNode {
-    line: usize,
-    anchor: usize,
-    kind: OpenKind,
-}
-
-/// The content so far of an unfinished list or map.
-enum OpenKind {
-    List(Vec<YamlNode>),
-    /// The pairs so far, and a key whose value has not been read yet.
-    Map(Vec<(YamlKey, YamlNode)>, Option<YamlKey>),
-}
-
-impl Builder {
-    fn on_event(&mut self, event: Event<'_>, span: Span) -> Result<(), YamlFault> {
-        let line = span.start.line().max(1);
-        match event {
-            Event::DocumentStart(_) if self.root.is_some() => {
-                Err(fault(line, "begins a second document: there may be one"))
+impl Builder<'_, '_> {
+    /// Reads the next node inside `depth` lists and maps. Returns `None` at the end of the
+    /// innermost one, or of the file.
+    fn next_node(&mut self, depth: usize) -> Result<Option<YamlNode>, YamlFault> {
+        let Some((event, line)) = self.events.next().transpose()? else { return Ok(None) };
+        let (value, anchor) = match event {
+            Event::DocumentStart(_) if std::mem::replace(&mut self.has_document, true) => {
+                return Err(fault(line, "begins a second document: there may be one"));
             }
-            Event::Scalar(_, _, _, Some(_))
+            Event::Nothing | Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {
+                return self.next_node(depth);
+            }
+            Event::SequenceEnd | Event::MappingEnd | Event::StreamEnd => return Ok(None),
+            Event::Scalar(.., Some(_))
             | Event::SequenceStart(_, Some(_))
             | Event::MappingStart(_, Some(_)) => {
-                Err(fault(line, "has a tag ('!'), which is not read: leave it out"))
+                return Err(fault(line, "has a tag ('!'), which is not read: leave it out"));
             }
-            Event::Scalar(text, style, anchor, None) => {
-                let is_null = matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
-                let value = match style {
-                    ScalarStyle::Plain if is_null => YamlValue::Null,
-                    _ => YamlValue::Text(text.into_owned()),
-                };
-                self.put(YamlNode { line, value }, anchor)
+            Event::SequenceStart(..) | Event::MappingStart(..) if depth == CONFIG_DEPTH_MAX => {
+                return Err(fault(
+                    line,
+                    format!("is nested deeper than {CONFIG_DEPTH_MAX} levels"),
+                ));
             }
-            Event::SequenceStart(anchor, None) => {
-                self.begin(OpenNode { line, anchor, kind: OpenKind::List(Vec::new()) })
+            Event::Scalar(text, ScalarStyle::Plain, anchor, None)
+                if matches!(&*text, "" | "~" | "null" | "Null" | "NULL") =>
+            {
+                (YamlValue::Null, anchor)
             }
-            Event::MappingStart(anchor, None) => {
-                self.begin(OpenNode { line, anchor, kind: OpenKind::Map(Vec::new(), None) })
+            Event::Scalar(text, _, anchor, None) => (YamlValue::Text(text.into_owned()), anchor),
+            Event::SequenceStart(anchor, None) => (self.list(depth + 1)?, anchor),
+            Event::MappingStart(anchor, None) => (self.map(depth + 1)?, anchor),
+            Event::Alias(anchor) => {
+                let node = self.anchored.get(&anchor).cloned();
+                let node = node.ok_or(fault(line, "is an alias ('*') of what holds it"))?;
+                let what = "expands too much through YAML aliases ('*'): write the values out";
+                return self.count_copy(&node, fault(line, what)).map(|()| Some(node));
             }
-            Event::SequenceEnd | Event::MappingEnd => self.end(),
-            Event::Alias(anchor) => self.put_copy(anchor, line),
-            Event::Nothing
-            | Event::StreamStart
-            | Event::StreamEnd
-            | Event::DocumentStart(_)
-            | Event::DocumentEnd => Ok(()),
-        }
-    }
-
-    fn begin(&mut self, open: OpenNode) -> Result<(), YamlFault> {
-        if self.open.len() == CONFIG_DEPTH_MAX {
-            let what = format!("is nested deeper than {CONFIG_DEPTH_MAX} levels");
-            return Err(fault(open.line, what));
-        }
-        self.open.push(open);
-        Ok(())
-    }
-
-    fn end(&mut self) -> Result<(), YamlFault> {
-        let Some(open) = self.open.pop() else { return Ok(()) };
-        let value = match open.kind {
-            OpenKind::List(items) => YamlValue::List(items),
-            OpenKind::Map(pairs, _) => YamlValue::Map(pairs),
         };
-        self.put(YamlNode { line: open.line, value }, open.anchor)
-    }
-
-    /// Expands a YAML alias by copying the anchored node. An anchor is only registered when its
-    /// node is complete, so there are no cycles.
-    fn put_copy(&mut self, anchor: usize, line: usize) -> Result<(), YamlFault> {
-        let Some(node) = self.anchored.get(&anchor) else {
-            return Err(fault(line, "is an alias ('*') of what holds it"));
-        };
-        self.copied_bytes += bytes_of(node);
-        if self.copied_bytes > CONFIG_BYTES_MAX {
-            return Err(fault(
-                line,
-                "expands too much through YAML aliases ('*'): write the values out",
-            ));
-        }
-        let node = node.clone();
-        self.put(node, 0)
-    }
-
-    /// Adds a complete node to the innermost open list or map, or makes it the root.
-    fn put(&mut self, node: YamlNode, anchor: usize) -> Result<(), YamlFault> {
+        let node = YamlNode { line, value };
         // 0 stands for no anchor.
         if anchor > 0 {
-            self.copied_bytes += bytes_of(&node);
-            if self.copied_bytes > CONFIG_BYTES_MAX {
-                return Err(fault(node.line, "repeats too much by anchors ('&')"));
-            }
+            self.count_copy(&node, fault(line, "repeats too much by anchors ('&')"))?;
             self.anchored.insert(anchor, node.clone());
         }
-        match self.open.last_mut().map(|open| &mut open.kind) {
-            None => self.root = Some(node),
-            Some(OpenKind::List(items)) => items.push(node),
-            Some(OpenKind::Map(pairs, key)) => match key.take() {
-                Some(name) => pairs.push((name, node)),
-                None => *key = Some(name_of(node)?),
-            },
+        Ok(Some(node))
+    }
+
+    fn list(&mut self, depth: usize) -> Result<YamlValue, YamlFault> {
+        let items = std::iter::from_fn(|| self.next_node(depth).transpose());
+        items.collect::<Result<_, _>>().map(YamlValue::List)
+    }
+
+    fn map(&mut self, depth: usize) -> Result<YamlValue, YamlFault> {
+        let mut pairs = Vec::new();
+        while let Some(key) = self.next_node(depth)? {
+            let key = name_of(key)?;
+            pairs.extend(self.next_node(depth)?.map(|value| (key, value)));
         }
-        Ok(())
+        Ok(YamlValue::Map(pairs))
+    }
+
+    /// Returns `too_much` once the copies exceed [`CONFIG_BYTES_MAX`].
+    fn count_copy(&mut self, node: &YamlNode, too_much: YamlFault) -> Result<(), YamlFault> {
+        self.copied_bytes += bytes_of(node);
+        if self.copied_bytes > CONFIG_BYTES_MAX { Err(too_much) } else { Ok(()) }
     }
 }
 
