@@ -1,306 +1,39 @@
-//! The command line as written: every value is still a string.
+//! The command line: the flags of the server, and the commands that do not serve.
 //!
-//! [`crate::config`] parses the values. Keeping that out of here lets it report all faults of a
-//! command line at once, not only the first.
-//!
-//! # To add a flag
-//!
-//! A flag is a field with a doc comment in this file, and a line in `KEYS` in `src/config/keys.rs`,
-//! which also makes it a key of the configuration file. `src/config.rs` parses and validates its
-//! value. Describe the flag in `docs/configuration.md` and list its key in the chart's
-//! `_helpers.tpl`: tests compare both. `src/server/changes.rs` must say whether a reload can change
-//! it.
+//! [`crate::config::settings`] declares the server's flags. Their values stay text here, so that
+//! all faults of a command line are reported at once, not only the first. The commands are argh's.
 
 mod comparison;
 mod completions;
 mod help;
 mod spelling;
 
-use argh::{ArgsInfo, FromArgs};
+use std::sync::LazyLock;
+
+use argh::{ArgsInfo, CommandInfoWithArgs, FlagInfo, FromArgs};
 
 pub use self::comparison::{DEFAULT_RATE, Repair, Verify};
 use crate::base::secret::Secret;
+use crate::config::declaration::Form;
+pub use crate::config::settings::Cli;
+use crate::config::settings::{SETTINGS, Setting};
 use spelling::{PlainArgs, advice_on_flag, plain_args};
+
+/// A parsed command line.
+#[derive(Debug)]
+pub struct CommandLine {
+    pub flags: Cli,
+    pub task: Task,
+}
 
 /// Highly available reverse proxy for Prometheus remote_write. Several Prometheus servers that
 /// scrape the same targets push to it; one of them, the promoted source, reaches the storage.
 #[derive(FromArgs, ArgsInfo, Clone, Debug, Default)]
 #[argh(help_triggers("-h", "--help", "help"))]
-pub struct Cli {
-    /// configuration file; flags win over it
-    #[argh(option, arg_name = "file")]
-    pub config: Option<String>,
-
-    /// address to listen on, repeatable (default 0.0.0.0:9091)
-    #[argh(option, short = 'l', arg_name = "address")]
-    pub listen: Vec<String>,
-
-    /// file with TLS and users for those who push, in the format of Prometheus' web.config.file; read
-    /// again when it changes
-    #[argh(option, arg_name = "file")]
-    pub web_config: Option<String>,
-
-    /// path that is passed on although it administers the storage, or reads one at a loopback address;
-    /// may end in *; repeatable (default none)
-    #[argh(option, arg_name = "path")]
-    pub allow_paths: Vec<String>,
-
-    /// address for metrics and health, never for data (default: none)
-    #[argh(option, arg_name = "address")]
-    pub admin: Option<String>,
-
-    /// file with TLS and users for the admin listener, in the format of Prometheus' web.config.file;
-    /// read again when it changes
-    #[argh(option, arg_name = "file")]
-    pub admin_web_config: Option<String>,
-
-    /// endpoint; a write path replaces the request's, and any other is put before it; the queries are joined; none:
-    /// a trial that stores nothing (default http://localhost:9090)
-    #[argh(option, short = 'r', arg_name = "url")]
-    pub remote: Option<String>,
-
-    /// user name for the endpoint's basic auth
-    #[argh(option, short = 'u', arg_name = "name")]
-    pub remote_user: Option<String>,
-
-    /// password for the endpoint's basic auth; visible to everyone who may run ps
-    #[argh(option, short = 'p', arg_name = "password")]
-    pub remote_password: Option<Secret>,
-
-    /// file that holds the password for the endpoint's basic auth
-    #[argh(option, arg_name = "file")]
-    pub remote_password_file: Option<String>,
-
-    /// CA certificates that an https endpoint is verified with, if not those of the system
-    #[argh(option, arg_name = "file")]
-    pub remote_ca_file: Option<String>,
-
-    /// client certificate for an https endpoint
-    #[argh(option, arg_name = "file")]
-    pub remote_cert_file: Option<String>,
-
-    /// key of that certificate
-    #[argh(option, arg_name = "file")]
-    pub remote_key_file: Option<String>,
-
-    /// name that the endpoint's certificate must have, if not the host of its URL
-    #[argh(option, arg_name = "name")]
-    pub remote_server_name: Option<String>,
-
-    /// further path whose requests get the endpoint's credentials, as writes do; repeatable
-    #[argh(option, arg_name = "path")]
-    pub remote_lend_credentials_to: Vec<String>,
-
-    /// accept any certificate from an https endpoint
-    #[argh(switch)]
-    pub remote_insecure_skip_verify: Option<bool>,
-
-    /// longest wait for the endpoint to connect, to take a request and to answer it, each
-    /// (default 30s)
-    #[argh(option, arg_name = "duration")]
-    pub remote_timeout: Option<String>,
-
-    /// interval at which silent sources are looked for (default 1s)
-    #[argh(option, short = 't', arg_name = "duration")]
-    pub health_tick: Option<String>,
-
-    /// a source without a connection is lost after this silence (default 5s)
-    #[argh(option, short = 'e', arg_name = "duration")]
-    pub health_expiry: Option<String>,
-
-    /// a source with an open connection is lost at the latest after this silence, unless its scrapes
-    /// are further apart (default 90s)
-    #[argh(option, arg_name = "duration")]
-    pub health_expiry_max: Option<String>,
-
-    /// name of this instance, sent as X-Highlander-Instance (default a random one)
-    #[argh(option, short = 'i', arg_name = "id")]
-    pub instance_id: Option<String>,
-
-    /// what tells sources apart: auto, user (the authenticated user), or connection (one connection, one
-    /// source) (default auto)
-    #[argh(option, arg_name = "how")]
-    pub source_identity: Option<String>,
-
-    /// address or network of load balancers whose PROXY header and X-Forwarded-For are believed;
-    /// repeatable (default none)
-    #[argh(option, arg_name = "network")]
-    pub trusted_proxies: Vec<String>,
-
-    /// header that names a tenant, besides X-Scope-OrgID, THANOS-TENANT, AccountID and ProjectID;
-    /// with Authorization each user or token is a tenant; repeatable (default none)
-    #[argh(option, arg_name = "name")]
-    pub tenant_headers: Vec<String>,
-
-    /// external label that only tells replicas apart: it names the source, and is removed from all
-    /// series; repeatable, or none (default prometheus_replica,__replica__)
-    #[argh(option, arg_name = "name")]
-    pub replica_labels: Vec<String>,
-
-    /// external label that names the group, such as cluster; it stays on the series; repeatable
-    /// (default none)
-    #[argh(option, arg_name = "name")]
-    pub group_labels: Vec<String>,
-
-    /// whether highlander_weight counts: true, or false (only rules give weights) (default true)
-    #[argh(option, arg_name = "choice")]
-    pub trust_weight: Option<String>,
-
-    /// largest request body (default 32MiB)
-    #[argh(option, arg_name = "size")]
-    pub max_body: Option<String>,
-
-    /// use of a standby's samples: series (they fill missed scrapes), source (only gaps in which the
-    /// promoted source was away), or off (they are dropped unread) (default series)
-    #[argh(option, arg_name = "mode")]
-    pub merge: Option<String>,
-
-    /// longest time that a sample waits for another source, and the most that a
-    /// standby runs ahead of the storage (default 2m)
-    #[argh(option, arg_name = "duration")]
-    pub hold_window: Option<String>,
-
-    /// longest time that the promoted source waits while standbys fill a time in
-    /// which it was away (default 10m)
-    #[argh(option, arg_name = "duration")]
-    pub gap_wait: Option<String>,
-
-    /// time for which a replica that has just started leaves the seat to an older
-    /// one (default 10m with rules, else 0s)
-    #[argh(option, arg_name = "duration")]
-    pub failback_delay: Option<String>,
-
-    /// memory for ledgers and held requests, over all groups (default 512MiB)
-    #[argh(option, arg_name = "size")]
-    pub hold_memory: Option<String>,
-
-    /// folder in which held requests outlive the process, or none; its own is below ~/.local/state (default: its own)
-    #[argh(option, arg_name = "folder")]
-    pub hold_dir: Option<String>,
-
-    /// largest size of that folder, then standbys are answered 503 (default 2GiB)
-    #[argh(option, arg_name = "size")]
-    pub hold_dir_size: Option<String>,
-
-    /// largest decompressed size of a body that has to be read (default 64MiB)
-    #[argh(option, arg_name = "size")]
-    pub max_decoded: Option<String>,
-
-    /// a promoted source whose newest scrape is older than this gives way to a fresher one (default
-    /// never)
-    #[argh(option, arg_name = "duration")]
-    pub max_lag: Option<String>,
-
-    /// a promoted source that has less than this part of a replica's series gives way to that one; 0%:
-    /// never (default 80%)
-    #[argh(option, arg_name = "part")]
-    pub min_coverage: Option<String>,
-
-    /// file that keeps the promoted source over a restart
-    #[argh(option, arg_name = "file")]
-    pub state: Option<String>,
-
-    /// most connections at a time, further ones are answered 503 (default 10000)
-    #[argh(option, arg_name = "number")]
-    pub max_connections: Option<String>,
-
-    /// most groups, 10000 at most, in a cluster 1000; further ones are answered 503 (default 1000)
-    #[argh(option, arg_name = "number")]
-    pub max_groups: Option<String>,
-
-    /// most sources of one group, 1000 at most, further ones are answered 503 (default 64)
-    #[argh(option, arg_name = "number")]
-    pub max_sources: Option<String>,
-
-    /// number of event loops, one a core (default all)
-    #[argh(option, arg_name = "number")]
-    pub cores: Option<String>,
-
-    /// auto, uring or epoll (default auto)
-    #[argh(option, arg_name = "driver")]
-    pub driver: Option<String>,
-
-    /// longest wait for requests in flight at the end (default 30s)
-    #[argh(option, arg_name = "duration")]
-    pub shutdown_timeout: Option<String>,
-
-    /// text or json (default text)
-    #[argh(option, arg_name = "format")]
-    pub log_format: Option<String>,
-
-    /// error, warn, info or debug (default info)
-    #[argh(option, arg_name = "level")]
-    pub log_level: Option<String>,
-
+pub struct Task {
     /// print the version and exit
     #[argh(switch, short = 'V')]
     pub version: bool,
-
-    /// UDP address on which the nodes of a cluster talk (default port 6746)
-    #[argh(option, short = 'b', arg_name = "address")]
-    pub cluster_bind: Option<String>,
-
-    /// peers of the cluster, host:port, with commas between them; repeatable
-    #[argh(option, short = 'c', arg_name = "peers")]
-    pub cluster_connect: Vec<String>,
-
-    /// address at which the other nodes reach this one, if it is not the bound one
-    #[argh(option, arg_name = "address")]
-    pub cluster_advertise: Option<String>,
-
-    /// name of the cluster: nodes with another one are ignored (default highlander)
-    #[argh(option, arg_name = "name")]
-    pub cluster_name: Option<String>,
-
-    /// file with the keys of the cluster: 32 bytes in base64 a line, the first one encrypts
-    #[argh(option, arg_name = "file")]
-    pub cluster_key_file: Option<String>,
-
-    /// allow a cluster without a key on addresses other than loopback
-    #[argh(switch)]
-    pub cluster_insecure: Option<bool>,
-
-    /// number of nodes, 3 or more: a node leads only with the leases of a majority
-    #[argh(option, arg_name = "number")]
-    pub cluster_size: Option<String>,
-
-    /// take the leases from an etcd instead: etcd://host:2379,host:2379, or etcds:// with TLS;
-    /// repeatable
-    #[argh(option, arg_name = "url")]
-    pub cluster_lease: Vec<String>,
-
-    /// CA certificates that the etcd is verified with, if not those of the system
-    #[argh(option, arg_name = "file")]
-    pub cluster_lease_ca_file: Option<String>,
-
-    /// client certificate for the etcd
-    #[argh(option, arg_name = "file")]
-    pub cluster_lease_cert_file: Option<String>,
-
-    /// key of that certificate
-    #[argh(option, arg_name = "file")]
-    pub cluster_lease_key_file: Option<String>,
-
-    /// user of the etcd
-    #[argh(option, arg_name = "name")]
-    pub cluster_lease_user: Option<String>,
-
-    /// file with the password of that user
-    #[argh(option, arg_name = "file")]
-    pub cluster_lease_password_file: Option<String>,
-
-    /// relay (a source reaches any node) or mirror (it pushes to every node) (default relay)
-    #[argh(option, arg_name = "mode")]
-    pub cluster_mode: Option<String>,
-
-    /// whether the node that would lead next gets copies of held and delivered requests: true or false
-    /// (default true)
-    #[argh(option, arg_name = "choice")]
-    pub cluster_copies: Option<String>,
-
-    /// longest wait for the peers at the start; unless set, 40s if they have names (default 5s)
-    #[argh(option, arg_name = "duration")]
-    pub cluster_settle: Option<String>,
 
     /// what to do instead of serving
     #[argh(subcommand)]
@@ -507,7 +240,7 @@ pub struct Completions {
 impl Completions {
     /// Returns `None` for an unknown shell.
     pub fn script(&self) -> Option<String> {
-        completions::script(&self.shell, &Cli::get_args_info())
+        completions::script(&self.shell, &program())
     }
 }
 
@@ -520,34 +253,75 @@ pub enum Exit {
     Fault(String),
 }
 
-impl Cli {
+impl CommandLine {
     /// `args` do not hold the program's name.
-    pub fn parse(args: &[String]) -> Result<Cli, Exit> {
-        let PlainArgs { args, switched_off } =
-            plain_args(args, &Cli::get_args_info()).map_err(Exit::Fault)?;
+    pub fn parse(args: &[String]) -> Result<CommandLine, Exit> {
+        let PlainArgs { args, switched_off } = plain_args(args, &program()).map_err(Exit::Fault)?;
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        let mut cli =
-            Cli::from_args(&["highlander"], &args).map_err(|early| match early.status {
-                Ok(()) => Exit::Help(help::help(&Cli::get_args_info(), &args)),
+        let (mut flags, rest) = take_settings(&args).map_err(Exit::Fault)?;
+        let mut task =
+            Task::from_args(&["highlander"], &rest).map_err(|early| match early.status {
+                Ok(()) => Exit::Help(help::help(&program(), &rest)),
                 Err(()) => Exit::Fault(fault(&early.output, &args)),
             })?;
-        // The others are off unless they are given.
-        for (name, switch) in [
-            ("--remote-insecure-skip-verify", &mut cli.remote_insecure_skip_verify),
-            ("--cluster-insecure", &mut cli.cluster_insecure),
-        ] {
-            if switched_off.contains(&name) {
-                *switch = Some(false);
+        for setting in SETTINGS.iter().filter(|it| switched_off.contains(&&*it.flag)) {
+            if let Form::Switch(field) = setting.form {
+                *field(&mut flags) = Some(false);
             }
         }
         // Ignored, an address before the command would send it to whichever node has the default one.
         if let Some(Command::Ctl(Ctl { admin, .. }) | Command::Status(Status { admin, .. })) =
-            &mut cli.command
+            &mut task.command
         {
-            admin.splice(..0, cli.admin.clone());
+            admin.splice(..0, flags.admin.clone());
         }
-        Ok(cli)
+        Ok(CommandLine { flags, task })
     }
+}
+
+/// Describes all flags and commands, for spellings, help and completions.
+fn program() -> CommandInfoWithArgs {
+    static FLAGS: LazyLock<Vec<FlagInfo<'static>>> = LazyLock::new(|| {
+        let others = Task::get_args_info().flags.iter();
+        let others = others.map(|it| FlagInfo {
+            long: it.long,
+            short: it.short,
+            description: it.description,
+            ..FlagInfo::default()
+        });
+        SETTINGS.iter().map(help::flag_of).chain(others).collect()
+    });
+    CommandInfoWithArgs { flags: &FLAGS, ..Task::get_args_info() }
+}
+
+/// Reads the server's flags, up to a command or an unknown word. Returns the other arguments too.
+fn take_settings<'a>(args: &[&'a str]) -> Result<(Cli, Vec<&'a str>), String> {
+    let (mut cli, mut rest, mut args) = (Cli::default(), Vec::new(), args.iter().copied());
+    while let Some(arg) = args.next() {
+        let is_short = |it: &Setting| it.short.is_some_and(|short| arg == format!("-{short}"));
+        let Some(setting) = SETTINGS.iter().find(|it| it.flag == arg || is_short(it)) else {
+            rest.push(arg);
+            if !["-V", "--version", "--help"].contains(&arg) {
+                rest.extend(&mut args);
+            }
+            continue;
+        };
+        if setting.argument.is_some() && !setting.is_repeatable() && (setting.is_given)(&cli) {
+            return Err(format!("{arg} is given twice"));
+        }
+        let mut value = || {
+            args.next().map(str::to_owned).ok_or(format!("No value provided for option '{arg}'."))
+        };
+        match setting.form {
+            Form::Text(field) | Form::Path(field) => *field(&mut cli) = Some(value()?),
+            Form::Hidden(field) => *field(&mut cli) = Some(Secret(value()?)),
+            Form::List(field) | Form::ListOrNone(field) | Form::Urls(field) => {
+                field(&mut cli).push(value()?);
+            }
+            Form::Switch(field) => *field(&mut cli) = Some(true),
+        }
+    }
+    Ok((cli, rest))
 }
 
 /// Returns the parser's message without any value, which may be a secret.
@@ -564,7 +338,7 @@ fn fault(output: &str, args: &[&str]) -> String {
     if !argument.starts_with("--") && args[..at].iter().any(is_password) {
         return "an argument behind the password is none: a value with a blank needs quotes".into();
     }
-    let program = Cli::get_args_info();
+    let program = program();
     if ACTIONS.contains(&argument) && at == 0 {
         return format!("did you mean: highlander ctl {argument}");
     }
@@ -582,8 +356,42 @@ fn fault(output: &str, args: &[&str]) -> String {
 mod tests {
     use super::*;
 
+    fn line(args: &[&str]) -> Result<CommandLine, Exit> {
+        CommandLine::parse(&args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>())
+    }
+
     fn parse(args: &[&str]) -> Result<Cli, Exit> {
-        Cli::parse(&args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>())
+        line(args).map(|it| it.flags)
+    }
+
+    #[test]
+    fn a_flag_and_its_key_set_the_same_text() {
+        use crate::config::declaration::Reload;
+        use crate::config::named_files::{NamedFiles, read_text};
+        use crate::config::{faults::Faults, file::ConfigFile};
+        assert!(SETTINGS.len() > 60, "the table was read");
+        for setting in SETTINGS.iter().filter(|it| it.reload != Reload::FlagOnly) {
+            let Setting { flag, key, .. } = setting;
+            let value = if setting.argument.is_some() { "7" } else { "true" };
+            let by_flag = parse(&[flag, value]).unwrap_or_else(|exit| panic!("{key}: {exit:?}"));
+            let (mut by_key, mut faults) = (Cli::default(), Faults::of_file("f"));
+            let named = NamedFiles::in_file("f".as_ref(), read_text);
+            let file =
+                ConfigFile::of_bytes(format!("{key}: {value}").as_bytes(), named, &mut faults);
+            file.expect("it is YAML").fill(&mut by_key, &mut faults);
+            assert!((setting.is_given)(&by_key), "{key}");
+            assert_eq!(format!("{by_key:?}"), format!("{by_flag:?}"), "{key}");
+            assert_eq!(faults.into_all(), Vec::<String>::new(), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_flag_needs_its_value_and_a_value_is_no_command() {
+        let expected = Exit::Fault("No value provided for option '--cores'.".into());
+        assert_eq!(parse(&["--cores"]).err(), Some(expected));
+        let found = line(&["-V", "-i", "status", "check", "a.yml"]).expect("good flags");
+        assert_eq!(found.flags.instance_id.as_deref(), Some("status"));
+        assert!(found.task.version && matches!(found.task.command, Some(Command::Check(_))));
     }
 
     #[test]
@@ -604,7 +412,7 @@ mod tests {
 
     #[test]
     fn the_last_admin_address_counts_even_before_the_command() {
-        let admin = |args: &[&str]| match parse(args).expect("good flags").command {
+        let admin = |args: &[&str]| match line(args).expect("good flags").task.command {
             Some(Command::Status(it)) => it.admin_target().map(|it| it.admin.to_owned()).ok(),
             _ => None,
         };

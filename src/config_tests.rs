@@ -1,8 +1,12 @@
 //! Tests of command lines and configuration files.
 
 use super::*;
+use crate::base::limits::{HOLD_BYTES_MAX, HOLD_WINDOW};
 use crate::base::secret::Secret;
+use crate::base::time::Millis;
+use crate::cli::CommandLine;
 use crate::cluster::io::cluster_sync::ClusterMode;
+use crate::election::source::MergeMode;
 
 fn faults(cli: Cli) -> Vec<String> {
     Config::from_cli(&cli).expect_err("it is faulty")
@@ -15,12 +19,12 @@ fn some(text: &str) -> Option<String> {
 #[test]
 fn the_defaults_are_those_of_the_original() {
     let config = Config::from_cli(&Cli::default()).expect("the defaults are good");
-    assert_eq!(config.listen, ["0.0.0.0:9091".parse().expect("an address")]);
+    assert_eq!(config.settings.listen, ["0.0.0.0:9091".parse().expect("an address")]);
     assert_eq!(config.endpoints[0].url, "http://localhost:9090");
     assert_eq!((config.endpoints[0].host.as_str(), config.endpoints[0].port), ("localhost", 9090));
-    assert_eq!(config.health_tick, Millis(1000));
-    assert_eq!(config.expiry.expiry, Millis(5000));
-    assert_eq!(config.instance_id.len(), 16);
+    assert_eq!(config.settings.health_tick, Millis(1000));
+    assert_eq!(config.settings.health_expiry, Millis(5000));
+    assert_eq!(config.settings.instance_id.len(), 16);
 }
 
 #[test]
@@ -72,12 +76,13 @@ fn how_many_groups_and_sources_there_may_be_is_read_and_bounded() {
             cluster_bind: bind.map(str::to_owned),
             ..Cli::default()
         };
-        Config::from_cli(&cli).map(|config| (config.groups_max, config.sources_max))
+        Config::from_cli(&cli)
+            .map(|config| (config.settings.max_groups, config.settings.max_sources))
     };
     assert_eq!(of("10000", "1000", None), Ok((10_000, 1000)));
     assert_eq!(of("1000", "1", Some("127.0.0.1")), Ok((1000, 1)));
     let config = Config::from_cli(&Cli::default()).expect("the defaults are good");
-    assert_eq!((config.groups_max, config.sources_max), (1000, 64));
+    assert_eq!((config.settings.max_groups, config.settings.max_sources), (1000, 64));
     let fault = |groups, sources, bind| of(groups, sources, bind).expect_err("it is faulty");
     assert_eq!(fault("1", "1001", None), ["--max-sources '1001' is more than 1000"]);
     let in_cluster = fault("1001", "1", Some("127.0.0.1"));
@@ -231,7 +236,7 @@ fn a_password_may_be_saved_by_powershell() {
 fn sizes_have_units() {
     let of = |text: &str| {
         let cli = Cli { max_body: some(text), hold_memory: some("1GiB"), ..Cli::default() };
-        Config::from_cli(&cli).map(|config| config.body_bytes_max)
+        Config::from_cli(&cli).map(|config| config.settings.max_body)
     };
     assert_eq!((of("32B"), of("1024")), (Ok(32), Ok(1024)));
     let told = "--max-body '32' has no unit: it can be 32B or 32MiB";
@@ -241,8 +246,14 @@ fn sizes_have_units() {
 #[test]
 fn what_is_kept_for_a_hand_over_is_bounded_by_default_and_as_it_is_said() {
     let config = Config::from_cli(&Cli::default()).expect("the defaults are good");
-    assert_eq!((config.hold_window, config.hold_bytes_max), (HOLD_WINDOW, HOLD_BYTES_MAX));
-    assert_eq!((config.lag_max, config.state, config.coverage_min), (None, None, 80));
+    assert_eq!(
+        (config.settings.hold_window, config.settings.hold_memory),
+        (HOLD_WINDOW, HOLD_BYTES_MAX)
+    );
+    assert_eq!(
+        (config.settings.max_lag, config.settings.state, config.settings.min_coverage),
+        (None, None, 80)
+    );
     let said = Config::from_cli(&Cli {
         hold_window: some("5m"),
         hold_memory: some("2MiB"),
@@ -252,10 +263,10 @@ fn what_is_kept_for_a_hand_over_is_bounded_by_default_and_as_it_is_said() {
         state: some("kept"),
         ..Cli::default()
     });
-    let said = said.expect("all of it is good");
-    assert_eq!((said.hold_window, said.hold_bytes_max), (Millis(300_000), 2 << 20));
-    assert_eq!((said.decoded_bytes_max, said.lag_max), (1 << 20, Some(Millis(90_000))));
-    assert_eq!(said.coverage_min, 50);
+    let said = said.expect("all of it is good").settings;
+    assert_eq!((said.hold_window, said.hold_memory), (Millis(300_000), 2 << 20));
+    assert_eq!((said.max_decoded, said.max_lag), (1 << 20, Some(Millis(90_000))));
+    assert_eq!(said.min_coverage, 50);
     assert_eq!(said.state, Some(PathBuf::from("kept")));
     let found = faults(Cli {
         hold_window: some("0s"),
@@ -273,7 +284,8 @@ fn what_is_kept_for_a_hand_over_is_bounded_by_default_and_as_it_is_said() {
 
 #[test]
 fn series_are_merged_unless_another_mode_is_named() {
-    let mode = |merge| Config::from_cli(&Cli { merge, ..Cli::default() }).map(|it| it.merge);
+    let mode =
+        |merge| Config::from_cli(&Cli { merge, ..Cli::default() }).map(|it| it.settings.merge);
     assert_eq!(mode(None), Ok(MergeMode::Series));
     assert_eq!(mode(some("series")), Ok(MergeMode::Series));
     assert_eq!(mode(some("source")), Ok(MergeMode::Source));
@@ -422,7 +434,7 @@ fn replica_labels(flags: &[&str], file: &str) -> Vec<String> {
         .expect("a new file");
     let args = Vec::from_iter(flags.iter().map(|it| (*it).to_owned()));
     let config = Some(path.display().to_string());
-    let cli = Cli { config, ..Cli::parse(&args).expect("known flags") };
+    let cli = Cli { config, ..CommandLine::parse(&args).expect("known flags").flags };
     let config = Config::checked(&cli).expect("all of it is good");
     assert_eq!(config.warnings, Vec::<String>::new());
     let names = config.recognition.replica_labels.names();
@@ -546,16 +558,16 @@ fn a_word_or_a_tilde_is_no_path_below_the_files_folder() {
         Config::from_cli(&Cli { config: file.to_str().map(str::to_owned), ..Cli::default() })
     };
     let config = read("hold_dir: none\nstate: none").expect("it is good");
-    assert_eq!((config.hold_dir, config.state), (HoldDirSetting::None, None));
+    assert_eq!((config.settings.hold_dir, config.settings.state), (HoldDirSetting::None, None));
     let home = std::env::home_dir().expect("a home directory");
     let entry = "remote_write: [{url: 'http://a', delivery: queued, queue: {dir: ~/q}}]";
     let config = read(&format!("hold_dir: ~/hold\n{entry}")).expect("it is good");
-    assert_eq!(config.hold_dir, HoldDirSetting::At(home.join("hold")));
+    assert_eq!(config.settings.hold_dir, HoldDirSetting::At(home.join("hold")));
     assert!(
         matches!(&config.endpoints[0].delivery, Delivery::Queued(it) if it.dir == home.join("q"))
     );
     let by_flag = Config::from_cli(&Cli { hold_dir: some("~/hold"), ..Cli::default() });
-    assert_eq!(by_flag.expect("it is good").hold_dir, config.hold_dir);
+    assert_eq!(by_flag.expect("it is good").settings.hold_dir, config.settings.hold_dir);
     for (text, fault) in [("hold_dir: ''", "names no folder"), ("hold_dir: ~ann/a", "whole path")] {
         let found = read(text).expect_err(text).concat();
         assert!(found.contains(fault), "{found}");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use highlander::base::limits::MESSAGE_BYTES_MAX;
 use highlander::base::text::{plain, shortened};
-use highlander::cli::{Cli, Command, Exit};
+use highlander::cli::{Cli, Command, CommandLine, Exit};
 use highlander::config::Config;
 use highlander::server::{StartWatch, StateHome};
 use highlander::{ctl, demo, server, verify};
@@ -34,14 +34,14 @@ fn main() -> ExitCode {
         Ok(args) => args,
         Err(arg) => return fault(&[format!("{} is not UTF-8", arg.to_string_lossy())]),
     };
-    let cli = match Cli::parse(&args) {
-        Ok(cli) => cli,
+    let CommandLine { flags: cli, task } = match CommandLine::parse(&args) {
+        Ok(line) => line,
         Err(Exit::Help(text)) => {
             return print(text.trim_end());
         }
         Err(Exit::Fault(text)) => return fault(&[text.trim_end().to_owned()]),
     };
-    if cli.version {
+    if task.version {
         return print(concat!(
             "highlander ",
             env!("CARGO_PKG_VERSION"),
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
             ")"
         ));
     }
-    match cli.command {
+    match task.command {
         Some(Command::Demo(ref it)) if it.serve => demo::serve::run(cli.admin),
         Some(Command::Demo(_)) => demo::run(),
         Some(Command::Check(ref it)) => check(&it.file, &cli),

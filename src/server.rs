@@ -111,13 +111,14 @@ pub fn start_with(
     watch: &Arc<StartWatch>,
     home: Option<StateHome>,
 ) -> Result<RunningServer, StartError> {
-    let log = Log::start(config.log_level, config.log_format).map_err(StartError::Thread)?;
-    let bound = config.listen.iter().map(|address| bind(*address));
+    let log = Log::start(config.settings.log_level, config.settings.log_format)
+        .map_err(StartError::Thread)?;
+    let bound = config.settings.listen.iter().map(|address| bind(*address));
     let (listeners, addresses): (Vec<_>, Vec<_>) = bound.collect::<Result<_, _>>()?;
-    let admin_access = Arc::new(listener_access::admin_access(config.admin.as_ref(), &log)?);
+    let admin_access = Arc::new(listener_access::admin_access(&config, &log)?);
     let SourceAccess { password_checker, password_thread, nodes_tls } =
         listener_access::source_access(&config, &log)?;
-    let admin = config.admin.as_ref().map(|admin| bind(admin.address)).transpose()?;
+    let admin = config.settings.admin.map(bind).transpose()?;
     let admin = admin.map(|(listener, _)| admin::start(listener, admin_access.clone(), &log));
     let admin = admin.transpose().map_err(StartError::Thread)?;
     for line in opening_lines(&config, &addresses) {
@@ -130,7 +131,7 @@ pub fn start_with(
     thread_settings::descriptor_warning(&config).into_iter().for_each(|warning| log.warn(&warning));
     let clock = Clock::start();
     let cpus = worker::cpus();
-    let cores = config.cores.unwrap_or_else(|| default_cores(&cpus));
+    let cores = config.settings.cores.unwrap_or_else(|| default_cores(&cpus));
     let state = open_state_file(&config)?;
     let cluster =
         cluster_setup(&config, &addresses, admin.as_ref().map(|it| it.address()), clock, &log)?;
@@ -138,9 +139,9 @@ pub fn start_with(
     let admin_address = announced_admin.or(admin.as_ref().map(|it| it.address()));
     let thread_settings = thread_settings::of(&config).shared();
     let groups = GroupRegistry::new(cores, thread_settings::sources_max(&config));
-    groups.set_bounds(config.groups_max, thread_settings::sources_max(&config));
+    groups.set_bounds(config.settings.max_groups, thread_settings::sources_max(&config));
     let groups = groups.with_reserved(reserved_groups(&state, clock));
-    let groups = groups.with_progress(progress_before(&state, config.health_tick));
+    let groups = groups.with_progress(progress_before(&state, config.settings.health_tick));
     let groups = Arc::new(if cluster.is_some() { groups.without_leader() } else { groups });
     let start = Start { config: &config, watch, clock, log: &log };
     let outage_queues = OutageQueues::of(&config, home.as_ref());
@@ -148,7 +149,7 @@ pub fn start_with(
     let ledgers = Arc::new(LedgerRegistry::new(LedgerContext {
         groups: groups.clone(),
         settings: thread_settings.clone(),
-        memory: Arc::new(HoldMemory::new(config.hold_bytes_max)),
+        memory: Arc::new(HoldMemory::new(config.settings.hold_memory)),
         history: Arc::default(),
         losses: Arc::default(),
         values: Arc::default(),
@@ -179,7 +180,7 @@ pub fn start_with(
         groups: groups.clone(),
         clock,
         log: log.clone(),
-        driver: config.driver,
+        driver: config.settings.driver,
         cpu: None,
         copies: config.cluster.as_ref().filter(|it| it.has_copies).map(|it| it.mode),
         hold_dir: hold_dir.writer.clone(),
@@ -383,15 +384,15 @@ pub fn opening_lines(config: &Config, addresses: &[SocketAddr]) -> Vec<String> {
     let binding = addresses.iter().map(|address| format!("binding address: {address}"));
     let remotes = config.remotes().map(|remote| format!("remote address: {remote}"));
     let others = [
-        format!("health tick: {}", config.health_tick),
-        format!("health expiry: {}", config.expiry.expiry),
-        format!("instance ID: {}", config.instance_id),
+        format!("health tick: {}", config.settings.health_tick),
+        format!("health expiry: {}", config.settings.health_expiry),
+        format!("instance ID: {}", config.settings.instance_id),
     ];
     binding.chain(remotes).chain(others).collect()
 }
 
 fn open_state_file(config: &Config) -> Result<Option<StateFile>, StartError> {
-    let Some(path) = &config.state else { return Ok(None) };
+    let Some(path) = &config.settings.state else { return Ok(None) };
     StateFile::open(path).map(Some).map_err(|error| StartError::State(path.clone(), error))
 }
 

@@ -2,33 +2,11 @@
 
 use argh::{CommandInfoWithArgs, FlagInfo, FlagInfoKind, Optionality};
 
+use crate::config::settings::{SETTINGS, Setting};
+
 const COLUMNS: usize = 80;
 /// Explanations begin at this column.
 const INDENT: usize = 30;
-
-/// The headings in `--help`, each with the prefixes of its flags. A flag goes under the first
-/// match.
-const GROUPS: [(&str, &[&str]); 7] = [
-    ("Listeners", &["--config", "--listen", "--allow-", "--web-config", "--admin"]),
-    ("Endpoint", &["--remote", "--instance-id"]),
-    ("Sources", &["--source-", "--replica-", "--group-", "--tenant-", "--trust"]),
-    (
-        "Failover and filling in",
-        &[
-            "--health-",
-            "--merge",
-            "--hold-",
-            "--max-lag",
-            "--min-",
-            "--state",
-            "--gap-",
-            "--failback-",
-        ],
-    ),
-    ("Limits", &["--max-"]),
-    ("Cluster", &["--cluster-"]),
-    ("Process", &["--"]),
-];
 
 /// Returns the help of the program, or of the command that `args` name.
 pub fn help(program: &CommandInfoWithArgs, args: &[&str]) -> String {
@@ -52,20 +30,51 @@ pub fn help(program: &CommandInfoWithArgs, args: &[&str]) -> String {
 fn program_help(program: &CommandInfoWithArgs) -> String {
     let mut out =
         format!("Usage: highlander [flags] [<command>]\n\n{}\n", wrapped(program.description, 0));
-    let group_of = |flag: &FlagInfo| {
-        GROUPS.iter().position(|it| it.1.iter().any(|it| flag.long.starts_with(it)))
-    };
-    for (place, (title, _)) in GROUPS.iter().enumerate() {
-        out += &format!("\n{title}:\n");
-        let flags = program.flags.iter().filter(|flag| group_of(flag) == Some(place));
-        flags.for_each(|flag| out += &flag_entry(flag));
+    for group in SETTINGS.chunk_by(|one, next| one.group == next.group) {
+        out += &format!("\n{}:\n", group[0].group);
+        let is_in_group = |flag: &&FlagInfo| group.iter().any(|it| it.flag == flag.long);
+        program.flags.iter().filter(is_in_group).for_each(|flag| out += &flag_entry(flag));
     }
+    // `--help` and `--version` are no settings, and end the last group.
+    program.flags[SETTINGS.len()..].iter().for_each(|flag| out += &flag_entry(flag));
     out += "\nCommands:\n";
     program
         .commands
         .iter()
         .for_each(|it| out += &entry(it.name, first_sentence(it.command.description)));
     out + "\nEach command has a --help of its own.\n"
+}
+
+/// Describes a setting as a flag. Call it once for each setting: the description is never freed.
+pub fn flag_of(setting: &'static Setting) -> FlagInfo<'static> {
+    let mut description = without_markdown(setting.meaning);
+    if setting.is_repeatable() {
+        description += "; repeatable";
+    }
+    if let Some(default) = &setting.default {
+        description += &format!(" (default {default})");
+    }
+    FlagInfo {
+        kind: setting
+            .argument
+            .map_or(FlagInfoKind::Switch, |arg_name| FlagInfoKind::Option { arg_name }),
+        long: &setting.flag,
+        short: setting.short,
+        description: description.leak(),
+        ..FlagInfo::default()
+    }
+}
+
+/// Removes backticks, and turns `[text](target)` into `text`.
+fn without_markdown(text: &str) -> String {
+    let mut text = text.replace('`', "");
+    while let Some((before, after)) = text.split_once("](")
+        && let Some((before, link)) = before.rsplit_once('[')
+        && let Some((_, after)) = after.split_once(')')
+    {
+        text = [before, link, after].concat();
+    }
+    text
 }
 
 /// Returns the beginning of a description, up to its first full stop, colon or bracket.

@@ -205,14 +205,12 @@ pub fn advice_on_flag(
 
 #[cfg(test)]
 mod tests {
-    use argh::ArgsInfo as _;
-
     use super::*;
-    use crate::cli::Cli;
+    use crate::cli::program;
 
     fn plain(line: &str) -> Result<PlainArgs, String> {
         let typed: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        plain_args(&typed, &Cli::get_args_info())
+        plain_args(&typed, &program())
     }
 
     #[test]
@@ -268,7 +266,7 @@ mod tests {
 
     #[test]
     fn advice_names_a_flag_of_the_command_or_the_command_of_the_flag() {
-        let advice = |typed, command| advice_on_flag(typed, command, &Cli::get_args_info());
+        let advice = |typed, command| advice_on_flag(typed, command, &program());
         let cases = [
             ("--lisen", None, Some("did you mean --listen?")),
             ("--nonsense", None, None),

@@ -1,18 +1,21 @@
-//! Addresses of listeners, as people type them, and which of them clash.
+//! Addresses of listeners and nodes, as people type them, and which of them clash.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use super::values::Parsed;
 use crate::runtime::own_names;
-use crate::wire::http::url::redacted;
+use crate::wire::http::url::{is_host, port, redacted};
 
 /// Port of the sources' listener if only its host is given.
 pub const PORT: u16 = 9091;
 /// Port of the admin listener if only its host is given.
 pub const ADMIN_PORT: u16 = 9092;
+/// UDP port of a cluster's node if only its host is given.
+pub const CLUSTER_PORT: u16 = 6746;
 
 /// Reads an address. A port alone (`9091`, `:9091`, `*:9091`) stands for all addresses, and a host
 /// without a port gets the default one.
-pub fn address(text: &str, default_port: u16) -> Result<SocketAddr, String> {
+pub fn address(text: &str, default_port: u16) -> Parsed<SocketAddr> {
     let typed = text.trim();
     let fault = |why: &dyn std::fmt::Display| format!("'{}': {why}", redacted(text));
     if typed.contains("://") {
@@ -46,6 +49,39 @@ pub fn port_alone(text: &str) -> Option<&str> {
     let digits = text.strip_prefix("*:").or_else(|| text.strip_prefix(':')).unwrap_or(text);
     let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then_some(digits)
+}
+
+/// Parses `--cluster-bind`, where a port alone stands for all addresses.
+pub fn cluster_bind(text: &str) -> Parsed<SocketAddr> {
+    match port_alone(text.trim()) {
+        Some(port) => cluster_address(&format!("{}:{port}", Ipv4Addr::UNSPECIFIED)),
+        None => cluster_address(text.trim()),
+    }
+}
+
+/// Resolves a node's host, with an optional port, to its first socket address.
+pub fn cluster_address(text: &str) -> Parsed<SocketAddr> {
+    let fault = |why: &dyn std::fmt::Display| format!("'{}' {why}", redacted(text));
+    let (host, port) = host_and_port(text).ok_or_else(|| fault(&"is no address"))?;
+    let found = own_names::look_up((host.as_str(), port)).map_err(|error| fault(&error))?;
+    found.first().copied().ok_or_else(|| fault(&"has no address"))
+}
+
+/// Parses a node's `host`, `host:port` or `[v6]:port`.
+pub fn host_and_port(text: &str) -> Option<(String, u16)> {
+    // A resolver would parse a bare port number as an IPv4 address.
+    if port_alone(text).is_some() {
+        return None;
+    }
+    if text.parse::<Ipv6Addr>().is_ok() {
+        return Some((text.to_owned(), CLUSTER_PORT));
+    }
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, digits)) if !text.ends_with(']') => (host, port(digits)?),
+        _ => (text, CLUSTER_PORT),
+    };
+    let bare = host.trim_start_matches('[').trim_end_matches(']');
+    is_host(host).then(|| (bare.to_owned(), port))
 }
 
 /// Returns whether two listeners have an address in common.

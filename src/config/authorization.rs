@@ -3,7 +3,7 @@
 use super::faults::Faults;
 use super::named_files::{NamedFiles, read_password};
 use super::section::{RefusedKey, Section};
-use crate::cli::Cli;
+use super::settings::Settings;
 use crate::credentials::secret_source::HeaderSource;
 
 /// Prometheus' keys under `basic_auth` that are not supported, with their error messages.
@@ -18,8 +18,8 @@ const REFUSED_OTHER: &[RefusedKey] =
 const BEARER_KEYS: [&str; 2] = ["bearer_token", "bearer_token_file"];
 
 /// Returns the `Authorization` value for `--remote-user` and its password.
-pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<HeaderSource> {
-    let password = match (&cli.remote_password, &cli.remote_password_file) {
+pub fn from_flags(settings: &Settings, faults: &mut Faults) -> Option<HeaderSource> {
+    let password = match (&settings.remote_password, &settings.remote_password_file) {
         (Some(_), Some(_)) => {
             faults.add("--remote-password", "excludes --remote-password-file: give one of them");
             return None;
@@ -36,10 +36,10 @@ pub fn from_flags(cli: &Cli, faults: &mut Faults) -> Option<HeaderSource> {
         (None, Some(file)) => Some(read_password("--remote-password-file", file, faults)?),
         (None, None) => None,
     };
-    match (&cli.remote_user, password) {
+    match (&settings.remote_user, password) {
         (None, None) => None,
         (None, Some(_)) => {
-            let flag = match cli.remote_password {
+            let flag = match settings.remote_password {
                 Some(_) => "--remote-password",
                 None => "--remote-password-file",
             };

@@ -3,6 +3,7 @@
 use super::issuer::IssuerSetting;
 use super::queue::{Delivery, OutOfOrder};
 use super::tls::TlsSetting;
+use super::values::Parsed;
 use crate::base::time::Millis;
 use crate::base::word::split_list;
 use crate::config::faults::Faults;
@@ -12,7 +13,8 @@ use crate::wire::http::credentials::is_credential;
 use crate::wire::http::forward_proxy::ProxyRules;
 use crate::wire::http::loan::{LoanRules, is_secret_parameter};
 use crate::wire::http::rewrite::{AddedHeaders, EndpointPath, Route, TargetMapping};
-use crate::wire::http::url::{Scheme, Url, redacted};
+use crate::wire::http::storage_path::is_named_as_write;
+use crate::wire::http::url::{Scheme, Url, UrlFault, redacted};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndpointSetting {
@@ -87,8 +89,29 @@ impl EndpointSetting {
         }
     }
 
+    /// Parses `--remote` into an endpoint with default settings.
+    pub fn of_remote(text: &str) -> Parsed<EndpointSetting> {
+        let text = text.trim();
+        if text.eq_ignore_ascii_case("none") {
+            return Ok(EndpointSetting::trial());
+        }
+        let url = Url::parse(text).map_err(|why| match why {
+            UrlFault::Credentials => {
+                format!("'{}' {why}: use --remote-user and --remote-password-file", redacted(text))
+            }
+            _ => format!("'{}' {why}", redacted(text)),
+        })?;
+        let path = url.path.trim_end_matches('/');
+        // A whole write path is copied from a `remote_write` entry, and gets no sender's path.
+        let path = match is_named_as_write(path) {
+            true => EndpointPath::Fixed(path.into()),
+            false => EndpointPath::Prefix(path.into()),
+        };
+        Ok(EndpointSetting::at(text, url, path))
+    }
+
     /// Makes the endpoint of a trial run (`--remote none`). Its address is never used or resolved.
-    pub fn trial() -> EndpointSetting {
+    fn trial() -> EndpointSetting {
         let (name, url, host) =
             ("none".into(), "none (a trial: nothing is stored)".into(), "0.0.0.0".into());
         EndpointSetting {

@@ -1,12 +1,10 @@
 //! Settings of the etcd that grants leases.
 
-use std::path::PathBuf;
-
 use super::faults::Faults;
 use super::named_files::read_password;
+use super::settings::{Cli, Settings};
 use super::tls::TlsSettingFault;
 use crate::base::word::split_list;
-use crate::cli::Cli;
 use crate::cluster::io::etcd_client::{EtcdConfig, EtcdLogin, EtcdTls};
 use crate::tls::files::{ClientTlsFiles, Pem, ServerVerification, client_config};
 use crate::tls::versions::TlsVersions;
@@ -17,32 +15,21 @@ const SCHEMES: [(&str, bool); 4] =
     [("etcd://", false), ("etcds://", true), ("http://", false), ("https://", true)];
 
 /// Validates the `--cluster-lease*` flags. Returns `None` if no etcd is configured.
-pub fn etcd(cli: &Cli, faults: &mut Faults) -> Option<EtcdConfig> {
-    if cli.cluster_lease.is_empty() {
-        faults.reject_given(&given(cli), "needs --cluster-lease");
+pub fn etcd(cli: &Cli, settings: &Settings, faults: &mut Faults) -> Option<EtcdConfig> {
+    if settings.cluster_lease.is_empty() {
+        cli.reject(|flag| flag.starts_with("--cluster-lease-"), "needs --cluster-lease", faults);
         return None;
     }
-    let urls = cli.cluster_lease.join(",");
+    let urls = settings.cluster_lease.join(",");
     let Some((is_tls, hosts)) = without_scheme(urls.trim_start()) else {
         faults.add("--cluster-lease", "does not begin with etcd:// or etcds://");
         return None;
     };
     Some(EtcdConfig {
         hosts: hosts_of(hosts, is_tls, faults),
-        tls: tls(cli, is_tls, faults),
-        login: login(cli, faults),
+        tls: tls(settings, is_tls, faults),
+        login: login(settings, faults),
     })
-}
-
-/// Returns the flags that only apply to an etcd, and whether they are given.
-pub fn given(cli: &Cli) -> [(&'static str, bool); 5] {
-    [
-        ("--cluster-lease-ca-file", cli.cluster_lease_ca_file.is_some()),
-        ("--cluster-lease-cert-file", cli.cluster_lease_cert_file.is_some()),
-        ("--cluster-lease-key-file", cli.cluster_lease_key_file.is_some()),
-        ("--cluster-lease-user", cli.cluster_lease_user.is_some()),
-        ("--cluster-lease-password-file", cli.cluster_lease_password_file.is_some()),
-    ]
 }
 
 /// Returns whether a URL asks for TLS, and the rest of it.
@@ -90,10 +77,9 @@ fn hosts_of(text: &str, is_tls: bool, faults: &mut Faults) -> Vec<String> {
 }
 
 /// Returns the TLS files for the etcd, or `None` if it is reached without TLS.
-fn tls(cli: &Cli, is_tls: bool, faults: &mut Faults) -> Option<EtcdTls> {
-    let path = |text: &Option<String>| text.as_ref().map(PathBuf::from);
-    let pair = (path(&cli.cluster_lease_cert_file), path(&cli.cluster_lease_key_file));
-    let ca_file = path(&cli.cluster_lease_ca_file);
+fn tls(settings: &Settings, is_tls: bool, faults: &mut Faults) -> Option<EtcdTls> {
+    let pair = (settings.cluster_lease_cert_file.clone(), settings.cluster_lease_key_file.clone());
+    let ca_file = settings.cluster_lease_ca_file.clone();
     if !is_tls && (ca_file.is_some() || pair.0.is_some() || pair.1.is_some()) {
         faults.add("--cluster-lease", "is etcd://, but files for TLS are given: use etcds://");
     }
@@ -115,8 +101,8 @@ fn tls(cli: &Cli, is_tls: bool, faults: &mut Faults) -> Option<EtcdTls> {
 }
 
 /// Returns the etcd user and password, if they are configured.
-fn login(cli: &Cli, faults: &mut Faults) -> Option<EtcdLogin> {
-    match (&cli.cluster_lease_user, &cli.cluster_lease_password_file) {
+fn login(settings: &Settings, faults: &mut Faults) -> Option<EtcdLogin> {
+    match (&settings.cluster_lease_user, &settings.cluster_lease_password_file) {
         (None, None) => None,
         (Some(user), Some(path)) => {
             let password = read_password("--cluster-lease-password-file", path, faults)?;

@@ -7,14 +7,9 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use crate::base::amount::{parse_size, split_number, whole_number};
+use super::values::Parser;
 use crate::base::limits::CONFIG_FAULTS_MAX;
-use crate::base::time::{Millis, parse_duration};
-use crate::base::word::normalize_keyword;
 use crate::relabel::pattern::PatternBudget;
-
-/// A smaller size without a unit is probably a mistake. With a unit it is allowed, for tests.
-const UNITLESS_SIZE_MIN: usize = 1024;
 
 /// Collects configuration errors ("faults") and warnings, with their lines in the file.
 #[derive(Default)]
@@ -106,13 +101,6 @@ impl Faults {
         self.add_item(flag, 0, what);
     }
 
-    /// Adds the same fault for each of the flags that is given.
-    pub fn reject_given(&mut self, flags: &[(&str, bool)], what: &str) {
-        for (flag, _) in flags.iter().filter(|(_, is_given)| *is_given) {
-            self.add(flag, what);
-        }
-    }
-
     /// Adds a fault of one item of a list.
     pub fn add_item(&mut self, flag: &str, index: usize, what: impl fmt::Display) {
         let Some(lines) = self.lines_of(flag) else {
@@ -142,106 +130,14 @@ impl Faults {
         }
     }
 
-    /// Parses a duration longer than 0.
-    pub fn duration(&mut self, flag: &str, text: &Option<String>, default_ms: u64) -> Millis {
-        match text.as_deref().map(parse_duration) {
-            None => Millis(default_ms),
-            Some(Ok(Millis(0))) => {
-                self.add(flag, "must be longer than 0");
-                Millis(default_ms)
-            }
-            Some(Ok(duration)) => duration,
-            Some(Err(error)) => {
-                let text = text.as_deref().unwrap_or_default();
-                self.add(flag, format_args!("'{text}' {error}"));
-                Millis(default_ms)
-            }
-        }
-    }
-
-    /// Like [`Faults::duration`], for a delay that may be 0, and is so by default.
-    pub fn duration_or_zero(&mut self, flag: &str, text: &Option<String>) -> Millis {
-        let is_zero = |text: &str| text == "0" || matches!(parse_duration(text), Ok(Millis(0)));
-        if text.as_deref().is_some_and(is_zero) { Millis(0) } else { self.duration(flag, text, 0) }
-    }
-
-    /// Parses a positive integer.
-    pub fn number(&mut self, flag: &str, text: &Option<String>) -> Option<usize> {
-        let text = text.as_deref()?;
-        match whole_number(text).and_then(|number| usize::try_from(number).ok()) {
-            Some(number) if number > 0 => Some(number),
-            _ => {
-                self.add(flag, format_args!("'{text}' is not a whole number of at least 1"));
-                None
-            }
-        }
-    }
-
-    /// Parses a number from 1 to `max`.
-    pub fn bounded_number(
+    /// Parses the text of a flag or a path, if there is one. Adds a fault if that fails.
+    pub fn parse<T>(
         &mut self,
         flag: &str,
-        text: &Option<String>,
-        (default, max): (usize, usize),
-    ) -> usize {
-        match self.number(flag, text) {
-            Some(number) if number > max => {
-                self.add(flag, format_args!("'{number}' is more than {max}"));
-                default
-            }
-            number => number.unwrap_or(default),
-        }
-    }
-
-    /// Parses a size in bytes. Small numbers without a unit are refused.
-    pub fn size(&mut self, flag: &str, text: &Option<String>, default_bytes: usize) -> usize {
-        let Some(text) = text.as_deref() else { return default_bytes };
-        if text.trim().parse().is_ok_and(|bytes: usize| (1..UNITLESS_SIZE_MIN).contains(&bytes)) {
-            let what = format!("'{text}' has no unit: it can be {text}B or {text}MiB");
-            self.add(flag, what);
-            return default_bytes;
-        }
-        parse_size(text).unwrap_or_else(|error| {
-            self.add(flag, format_args!("'{text}' {error}"));
-            default_bytes
-        })
-    }
-
-    /// Parses a percentage, rounded up. The `%` is optional, unless the number could also be a
-    /// fraction, such as `0.5`.
-    pub fn percent(&mut self, flag: &str, text: &Option<String>, default: usize) -> usize {
-        let Some(text) = text else { return default };
-        let (number, has_sign) = match text.trim().strip_suffix('%') {
-            Some(number) => (number.trim_end(), true),
-            None => (text.trim(), false),
-        };
-        let whole = whole_number(number).map(|percent| percent as f64);
-        let decimal = || split_number(number).ok().filter(|(_, rest)| rest.is_empty());
-        match whole.or_else(|| Some(decimal()?.0)) {
-            Some(part) if whole.is_none() && !has_sign && part > 0.0 && part <= 1.0 => {
-                let percent = (part * 10_000.0).round() / 100.0;
-                let what = format!("'{text}' can be {percent}% or {part}%: add a % sign");
-                self.add(flag, what);
-            }
-            Some(percent) if percent <= 100.0 => return percent.ceil() as usize,
-            Some(_) | None => {
-                self.add(flag, format_args!("'{text}' is not a share from 0% to 100%"));
-            }
-        }
-        default
-    }
-
-    /// Parses one of several words. The first is the default.
-    pub fn choice<T: Copy>(&mut self, flag: &str, text: &Option<String>, all: &[(&str, T)]) -> T {
-        let default = all[0].1;
-        let Some(text) = text.as_deref() else { return default };
-        let typed = normalize_keyword(text);
-        let found = all.iter().find(|(name, _)| normalize_keyword(name) == typed);
-        found.map(|(_, choice)| *choice).unwrap_or_else(|| {
-            let names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
-            self.add(flag, format_args!("'{text}' is none of {}", names.join(", ")));
-            default
-        })
+        text: Option<&str>,
+        parser: impl Parser<T>,
+    ) -> Option<T> {
+        parser(text?).map_err(|why| self.add(flag, why)).ok()
     }
 }
 
@@ -276,26 +172,6 @@ fn flags_to_keys(what: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_part_is_taken_unless_it_can_be_a_fraction_and_a_percentage() {
-        let read = |text: &str| {
-            let mut faults = Faults::default();
-            let percent = faults.percent("--part", &Some(text.to_owned()), 7);
-            if faults.are_none() { Ok(percent) } else { Err(faults.into_all().concat()) }
-        };
-        let cases =
-            [("80", 80), ("80 %", 80), ("80.5%", 81), ("0.8%", 1), ("0,0", 0), ("1e2", 100)];
-        for (text, percent) in cases {
-            assert_eq!(read(text), Ok(percent), "{text}");
-        }
-        let error = |text: &str, what: &str| Err(format!("--part '{text}' {what}"));
-        assert_eq!(read("0.8"), error("0.8", "can be 80% or 0.8%: add a % sign"));
-        assert_eq!(read("1,0"), error("1,0", "can be 100% or 1%: add a % sign"));
-        for text in ["101", "100.5%", "-1", "", "%", "80 percent"] {
-            assert_eq!(read(text), error(text, "is not a share from 0% to 100%"), "{text}");
-        }
-    }
 
     #[test]
     fn flags_are_named_as_keys_but_for_those_in_what_was_written() {

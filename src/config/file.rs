@@ -9,11 +9,11 @@ use super::keys::{self, REMOTE_WRITE, SOURCES};
 use super::named_files::{NamedFiles, read_text};
 use super::remote_write;
 use super::section::Section;
+use super::settings::Cli;
 use super::sources;
 use super::yaml::{self, YamlNode, YamlValue};
 use crate::base::limits::CONFIG_BYTES_MAX;
 use crate::base::time::Millis;
-use crate::cli::Cli;
 use crate::sender::identity::SourceRules;
 
 pub struct ConfigFile {

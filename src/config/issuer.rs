@@ -213,8 +213,8 @@ fn azuread(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Op
     let environment = environment(|name| {
         ["AZURE_", "IDENTITY_", "IMDS_", "MSI_"].iter().any(|it| name.starts_with(it))
     });
-    let cloud = section.optional("cloud", faults);
-    let [authority, audience] = faults.choice(&section.path("cloud"), &cloud, &AZURE_CLOUDS);
+    let cloud = section.has("cloud").then(|| section.choice("cloud", &AZURE_CLOUDS, faults));
+    let [authority, audience] = cloud.unwrap_or(AZURE_CLOUDS[0].1);
     let given: Vec<&str> = AZURE_IDENTITIES.into_iter().filter(|key| section.has(key)).collect();
     let [kind] = given[..] else {
         if refused.iter().all(|(key, _)| !section.has(key)) {

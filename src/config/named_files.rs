@@ -94,16 +94,17 @@ fn below_home(text: &str, home: Option<PathBuf>) -> Result<PathBuf, &'static str
 }
 
 /// Reads the password in the file that a flag names, without its line end, or adds a fault.
-pub fn read_password(flag: &str, path: &str, faults: &mut Faults) -> Option<SecretSource> {
-    match read_text(path.as_ref()) {
-        Ok(text) if text.trim().is_empty() => faults.add(flag, format_args!("'{path}' is empty")),
+pub fn read_password(flag: &str, path: &Path, faults: &mut Faults) -> Option<SecretSource> {
+    let shown = path.display();
+    match read_text(path) {
+        Ok(text) if text.trim().is_empty() => faults.add(flag, format_args!("'{shown}' is empty")),
         Ok(text) => {
             return Some(SecretSource {
                 file: Some((path.into(), Trimmed::LineEnd)),
                 ..text.trim_end_matches(['\r', '\n']).into()
             });
         }
-        Err(error) => faults.add(flag, format_args!("'{path}': {error}")),
+        Err(error) => faults.add(flag, format_args!("'{shown}': {error}")),
     }
     None
 }

@@ -2,6 +2,7 @@
 //!
 //! They are no errors, because earlier releases took them. `check`, the log and the status name them.
 
+use super::settings::Settings;
 use crate::base::time::Millis;
 
 /// Labels that tell targets, series or whole pairs apart.
@@ -14,13 +15,19 @@ const WAIT_MAX: Millis = Millis(3_600_000);
 /// One request of Prometheus may be this large, so below it a unit was probably left out.
 const SIZE_BYTES_MIN: usize = 64 << 10;
 
-/// Takes the replica labels, and the flags of waits and of sizes with their values.
-pub fn find(
-    labels: &[String],
-    waits: [(&str, Millis); 3],
-    sizes: [(&str, usize); 3],
-) -> Vec<String> {
-    let labels = labels.iter().filter(|it| NO_REPLICA_LABELS.contains(&it.as_str()));
+pub fn find(settings: &Settings) -> Vec<String> {
+    let waits = [
+        ("--hold-window", settings.hold_window),
+        ("--health-tick", settings.health_tick),
+        ("--health-expiry", settings.health_expiry),
+    ];
+    let sizes = [
+        ("--hold-memory", settings.hold_memory),
+        ("--max-body", settings.max_body),
+        ("--max-decoded", settings.max_decoded),
+    ];
+    let labels =
+        settings.replica_labels.iter().filter(|it| NO_REPLICA_LABELS.contains(&it.as_str()));
     let labels = labels.map(|name| {
         format!("--replica-labels has '{name}', which usually tells series apart, not replicas")
     });

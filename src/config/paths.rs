@@ -5,7 +5,31 @@ use std::path::{Component, Path, PathBuf};
 use super::endpoint::EndpointSetting;
 use super::faults::Faults;
 use super::queue::Delivery;
+use super::values::{Parsed, is_none};
 use crate::election::io::state_file::StateFile;
+
+/// `--hold-dir`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HoldDirSetting {
+    /// The program chooses a directory, if it has use for one.
+    Own,
+    None,
+    At(PathBuf),
+}
+
+impl HoldDirSetting {
+    /// The words for the default.
+    pub const OWN: &str = "its own";
+
+    pub fn parse(text: &str) -> Parsed<HoldDirSetting> {
+        match text {
+            "" => Err("names no folder".to_owned()),
+            HoldDirSetting::OWN => Ok(HoldDirSetting::Own),
+            _ if is_none(text) => Ok(HoldDirSetting::None),
+            _ => Ok(HoldDirSetting::At(text.into())),
+        }
+    }
+}
 
 /// Refuses folders of queues that can't be created, or that are the same folder in two spellings.
 pub fn refuse_folders(endpoints: &[EndpointSetting], faults: &mut Faults) {
@@ -29,9 +53,6 @@ pub fn refuse_folders(endpoints: &[EndpointSetting], faults: &mut Faults) {
 /// Checks that `--hold-dir` can be a folder, and is not also the folder of a queue.
 pub fn judge_hold_dir(dir: &Path, endpoints: &[EndpointSetting]) -> Result<(), String> {
     let has_it = |it: &EndpointSetting| matches!(&it.delivery, Delivery::Queued(queue) if real(&queue.dir) == real(dir));
-    if dir.as_os_str().is_empty() {
-        return Err("names no folder".to_owned());
-    }
     if endpoints.iter().any(has_it) {
         return Err(format!("'{}' is the folder of a queue too", dir.display()));
     }
@@ -60,17 +81,9 @@ fn real(path: &Path) -> PathBuf {
     found
 }
 
-/// Checks the path of `--state`. The file may be missing, but not its folder.
-pub fn state(text: Option<&str>, faults: &mut Faults) -> Option<PathBuf> {
-    let path = PathBuf::from(text?);
-    if let Err(why) = judge_state(&path) {
-        faults.add("--state", why);
-    }
-    Some(path)
-}
-
 /// Checks that `--state` names a readable state file, or a new one in an existing folder.
-fn judge_state(path: &Path) -> Result<(), String> {
+pub fn state_file(text: &str) -> Parsed<PathBuf> {
+    let path = Path::new(text);
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     let shown = path.display();
     match path.metadata() {
@@ -82,8 +95,10 @@ fn judge_state(path: &Path) -> Result<(), String> {
         Ok(found) if found.is_dir() => Err(format!("'{shown}' is a folder")),
         // Reading a device may never end.
         Ok(found) if !found.is_file() => Err(format!("'{shown}' is no file")),
-        Ok(_) => StateFile::open(path).map(|_| ()).map_err(|error| format!("'{shown}': {error}")),
-        Err(_) => Ok(()),
+        Ok(_) => StateFile::open(path)
+            .map(|_| path.into())
+            .map_err(|error| format!("'{shown}': {error}")),
+        Err(_) => Ok(path.into()),
     }
 }
 

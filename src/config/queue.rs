@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::faults::Faults;
 use super::named_files::NamedFiles;
 use super::section::Section;
+use super::values::{Parsed, duration, number_up_to, one_of, size};
 use crate::base::limits::{
     QUEUE_BACKOFF, QUEUE_BYTES_MAX, QUEUE_HEAD_BYTES_MAX, QUEUE_IN_FLIGHT_MAX, QUEUE_READ_AHEAD,
     QUEUE_SENDS_MAX, QUEUE_SYNC_EVERY,
@@ -112,33 +113,28 @@ pub fn delivery(
     named: &NamedFiles,
     faults: &mut Faults,
 ) -> (Delivery, OutOfOrder) {
-    let out_of_order = section.text("out_of_order", faults);
-    let out_of_order = faults.choice(
-        &section.path("out_of_order"),
-        &out_of_order,
-        &[("refused", OutOfOrder::Refused), ("allowed", OutOfOrder::Allowed)],
-    );
-    let text = section.text("delivery", faults);
-    let is_queued =
-        faults.choice(&section.path("delivery"), &text, &[("direct", false), ("queued", true)]);
+    let orders = [("refused", OutOfOrder::Refused), ("allowed", OutOfOrder::Allowed)];
+    let out_of_order = section.choice("out_of_order", &orders, faults);
+    // `None` for a faulty word, beside which a queue is no further fault.
+    let is_queued = match section.node("delivery") {
+        Some(_) => {
+            section.value("delivery", one_of(&[("direct", false), ("queued", true)]), faults)
+        }
+        None => Some(false),
+    };
     let queue = section.section("queue", faults);
     let queue = queue.map(|queue| queue_of(&queue, named, faults));
     match (is_queued, queue) {
-        (true, Some(queue)) => (Delivery::Queued(queue), out_of_order),
-        (true, None) => {
-            if section.node("queue").is_none() {
-                section.fault("delivery", "queued needs a queue with a dir beside it", faults);
-            }
-            (Delivery::Direct, out_of_order)
+        (Some(true), Some(queue)) => return (Delivery::Queued(queue), out_of_order),
+        (Some(true), None) if section.node("queue").is_none() => {
+            section.fault("delivery", "queued needs a queue with a dir beside it", faults);
         }
-        (false, queue) => {
-            let is_direct = |text: &str| normalize_keyword(text) == "direct";
-            if queue.is_some() && text.as_deref().is_none_or(is_direct) {
-                section.fault("queue", "needs delivery: queued beside it", faults);
-            }
-            (Delivery::Direct, out_of_order)
+        (Some(false), Some(_)) => {
+            section.fault("queue", "needs delivery: queued beside it", faults)
         }
+        _ => {}
     }
+    (Delivery::Direct, out_of_order)
 }
 
 /// Refuses queues that can't hold every request: their sources would drop such requests, or retry
@@ -169,61 +165,33 @@ fn queue_of(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Q
     if dir.is_empty() && section.node("dir").is_some() {
         section.fault("dir", "names no folder", faults);
     }
-    let mut duration = |key: &str, default: Millis| {
-        let text = section.text(key, faults);
-        faults.duration(&section.path(key), &text, default.0)
-    };
-    let backoff_min = duration("min_backoff", QUEUE_BACKOFF.0);
-    let backoff_max = duration("max_backoff", QUEUE_BACKOFF.1.max(backoff_min));
+    let backoff_min = section.value("min_backoff", duration, faults).unwrap_or(QUEUE_BACKOFF.0);
+    let backoff_max = section.value("max_backoff", duration, faults);
+    let backoff_max = backoff_max.unwrap_or(QUEUE_BACKOFF.1.max(backoff_min));
     if backoff_max < backoff_min {
         section.fault("max_backoff", "is shorter than min_backoff", faults);
     }
-    let size = section.text("max_size", faults);
-    let on_full = section.text("on_full", faults);
-    let on_removed = section.text("on_removed", faults);
+    let on_full = [("refuse", OnFull::Refuse), ("drop_oldest", OnFull::DropOldest)];
+    let on_removed = [("keep", OnRemoved::Keep), ("drain", OnRemoved::Drain)];
+    let in_flight = number_up_to(QUEUE_SENDS_MAX);
     QueueSetting {
         dir: named.path(&dir, &section.path("dir"), faults),
-        bytes_max: faults.size(&section.path("max_size"), &size, QUEUE_BYTES_MAX as usize) as u64,
-        sync: sync(section, faults),
-        in_flight_max: in_flight(section, faults),
+        bytes_max: section.value("max_size", size, faults).map_or(QUEUE_BYTES_MAX, |it| it as u64),
+        sync: section.value("sync", sync, faults).unwrap_or(Sync::Every(QUEUE_SYNC_EVERY)),
+        in_flight_max: section.value("max_in_flight", in_flight, faults).unwrap_or(1),
         backoff_min,
         backoff_max,
-        on_full: faults.choice(
-            &section.path("on_full"),
-            &on_full,
-            &[("refuse", OnFull::Refuse), ("drop_oldest", OnFull::DropOldest)],
-        ),
-        on_removed: faults.choice(
-            &section.path("on_removed"),
-            &on_removed,
-            &[("keep", OnRemoved::Keep), ("drain", OnRemoved::Drain)],
-        ),
+        on_full: section.choice("on_full", &on_full, faults),
+        on_removed: section.choice("on_removed", &on_removed, faults),
     }
 }
 
-/// Reads a queue's `sync` key: `always`, `never` or a duration.
-fn sync(section: &Section<'_>, faults: &mut Faults) -> Sync {
-    let text = section.text("sync", faults);
-    match text.as_deref().map(normalize_keyword).as_deref() {
-        Some("always") => Sync::Always,
-        Some("never") => Sync::Never,
-        Some(word) if !word.starts_with(|c: char| c.is_ascii_digit()) => {
-            let what = format!("'{word}' is none of always, never, or a duration such as 200ms");
-            section.fault("sync", what, faults);
-            Sync::Every(QUEUE_SYNC_EVERY)
-        }
-        Some(_) | None => {
-            Sync::Every(faults.duration(&section.path("sync"), &text, QUEUE_SYNC_EVERY.0))
-        }
+/// Parses a queue's `sync`: `always`, `never` or a duration.
+fn sync(text: &str) -> Parsed<Sync> {
+    match normalize_keyword(text).as_str() {
+        "always" => Ok(Sync::Always),
+        "never" => Ok(Sync::Never),
+        word if word.starts_with(|c: char| c.is_ascii_digit()) => duration(text).map(Sync::Every),
+        word => Err(format!("'{word}' is none of always, never, or a duration such as 200ms")),
     }
-}
-
-/// Reads a queue's `max_in_flight`, which defaults to 1.
-fn in_flight(section: &Section<'_>, faults: &mut Faults) -> usize {
-    let text = section.text("max_in_flight", faults);
-    let number = faults.number(&section.path("max_in_flight"), &text).unwrap_or(1);
-    if number > QUEUE_SENDS_MAX {
-        section.fault("max_in_flight", format_args!("is more than {QUEUE_SENDS_MAX}"), faults);
-    }
-    number
 }

@@ -19,6 +19,7 @@ use super::named_files::NamedFiles;
 use super::queue::{Delivery, delivery};
 use super::section::{RefusedKey, Section};
 use super::tls::{TlsSetting, needs_tls, tls};
+use super::values::{boolean, timeout};
 use super::yaml::YamlNode;
 use super::{authorization, forward_proxy, issuer};
 use crate::base::limits::ENDPOINTS_MAX;
@@ -81,10 +82,10 @@ const REFUSED: &[RefusedKey] = &[
     ("enable_http2", "is neither true nor false"),
 ];
 
-/// Parses all endpoints. `timeout` is the default of `remote_timeout`.
+/// Parses all endpoints.
 pub fn endpoints(
     node: &YamlNode,
-    timeout: Millis,
+    default_timeout: Millis,
     named: &NamedFiles,
     faults: &mut Faults,
 ) -> Vec<EndpointSetting> {
@@ -108,7 +109,7 @@ pub fn endpoints(
             endpoints.push(EndpointSetting::placeholder());
             continue;
         };
-        let mut endpoint = endpoint(&section, timeout, named, faults);
+        let mut endpoint = endpoint(&section, default_timeout, named, faults);
         if !section.has("name") {
             number_name(&mut endpoint, &endpoints);
         }
@@ -122,7 +123,7 @@ pub fn endpoints(
 
 fn endpoint(
     section: &Section<'_>,
-    timeout: Millis,
+    default_timeout: Millis,
     named: &NamedFiles,
     faults: &mut Faults,
 ) -> EndpointSetting {
@@ -153,30 +154,17 @@ fn endpoint(
     }
     let authorization = authorization.or(at.authorization.clone());
     let headers = headers(section, authorization.as_ref(), named, faults);
-    let wait = section.text("remote_timeout", faults);
-    let remote_timeout = faults.duration(&section.path("remote_timeout"), &wait, timeout.0);
-    if wait.is_some() {
-        reject_short_timeout(&section.path("remote_timeout"), remote_timeout, faults);
-    }
+    let remote_timeout =
+        section.value("remote_timeout", timeout, faults).unwrap_or(default_timeout);
     let lending = section.path("lend_credentials_to");
     let lent = section.node("lend_credentials_to").map(|it| texts(it, &lending, faults));
     let tls = endpoint_tls(section, &at, named, faults);
-    let retry_rate_limits = section.text("retry_rate_limits", faults);
-    let follow_redirects = section.text("follow_redirects", faults);
     EndpointSetting {
         name: name(section, faults).unwrap_or_else(|| at.name.clone()),
         tls: at.tls.is_some().then(|| tls.clone()),
         redirect_tls: tls,
-        follow_redirects: faults.choice(
-            &section.path("follow_redirects"),
-            &follow_redirects,
-            &[("true", true), ("false", false)],
-        ),
-        retries_rate_limits: faults.choice(
-            &section.path("retry_rate_limits"),
-            &retry_rate_limits,
-            &[("true", true), ("false", false)],
-        ),
+        follow_redirects: section.value("follow_redirects", boolean, faults).unwrap_or(true),
+        retries_rate_limits: section.value("retry_rate_limits", boolean, faults).unwrap_or(true),
         authorization,
         issuer: issuer::from_section(section, named, faults),
         relabel_rules: relabel::rules(section, faults),
@@ -268,13 +256,6 @@ fn endpoint_tls(
         );
     }
     setting
-}
-
-/// Rejects timeouts under 1 s, which are too short for deadlines that are checked every 100 ms.
-pub fn reject_short_timeout(flag: &str, timeout: Millis, faults: &mut Faults) {
-    if timeout < Millis(1000) {
-        faults.add(flag, "is shorter than 1s");
-    }
 }
 
 /// Calls further unnamed endpoints on one host `host:port#2` and so on. An exact repetition keeps its

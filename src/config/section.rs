@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use super::faults::{Faults, plain_key};
+use super::values::{Parser, boolean, one_of};
 use super::yaml::{YamlKey, YamlNode, YamlValue};
 use crate::base::word::{nearest, normalize_keyword};
 
@@ -101,9 +102,20 @@ impl<'n> Section<'n> {
         self.optional(key, faults).unwrap_or_default()
     }
 
+    /// Parses the text at a key. Returns `None` if the key is missing or faulty.
+    pub fn value<T>(&self, key: &str, parser: impl Parser<T>, faults: &mut Faults) -> Option<T> {
+        let text = self.text(key, faults);
+        faults.parse(&self.path(key), text.as_deref(), parser)
+    }
+
+    /// Parses one of several words. The first is the default.
+    pub fn choice<T: Copy>(&self, key: &str, all: &[(&str, T)], faults: &mut Faults) -> T {
+        self.value(key, one_of(all), faults).unwrap_or(all[0].1)
+    }
+
+    /// Returns `false` for a key that is empty or missing.
     pub fn is_true(&self, key: &str, faults: &mut Faults) -> bool {
-        let text = self.optional(key, faults);
-        faults.choice(&self.path(key), &text, &[("false", false), ("true", true)])
+        self.has(key) && self.value(key, boolean, faults) == Some(true)
     }
 
     /// Returns the map at a key that may be empty or missing.

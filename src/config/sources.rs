@@ -4,139 +4,53 @@ use std::sync::Arc;
 
 use super::endpoint::EndpointSetting;
 use super::faults::Faults;
-use super::headers::why_not_tenant_header;
 use super::relabel::needs_label;
 use super::section::Section;
+use super::settings::{Cli, Settings};
+use super::values::network;
 use super::yaml::YamlNode;
 use crate::base::amount::whole_number;
-use crate::base::limits::{
-    NAME_BYTES_MAX, REPLICA_LABELS_MAX, SOURCE_RULES_MAX, TENANT_HEADERS_MAX, TRUSTED_PROXIES_MAX,
-};
-use crate::base::net::Net;
-use crate::cli::Cli;
+use crate::base::limits::{NAME_BYTES_MAX, SOURCE_RULES_MAX};
 use crate::election::source::Weight;
-use crate::sender::identity::{
-    IdentityConfig, IdentityMode, RuleMatch, RuleResult, SourceRule, SourceRules, WeightPolicy,
-};
-use crate::wire::http::tenant::TenantHeaders;
+use crate::sender::identity::{IdentityConfig, RuleMatch, RuleResult, SourceRule, SourceRules};
 use crate::wire::remote_write::group_labels::GroupLabelNames;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
 
 /// The key of a source rule that selects the sources to which the rule applies.
 const MATCH: &str = "match";
 
-/// The prometheus-operator sets the first. The HA trackers of Mimir, Cortex and Amazon read the second.
-const DEFAULT_REPLICA_LABELS: [&str; 2] = ["prometheus_replica", "__replica__"];
+/// Leaves out each default replica label that names groups, or that a relabelling rule reads: the
+/// operator has a use for it.
+pub fn keep_needed_labels(settings: &mut Settings, endpoints: &[EndpointSetting]) {
+    settings.replica_labels.retain(|name| {
+        !settings.group_labels.contains(name)
+            && !endpoints.iter().any(|it| needs_label(&it.relabel_rules, name))
+    });
+}
 
-/// Reads the flags, and adds the rules of the file.
+/// Combines the settings that identify sources with the rules of the file.
 pub fn identity_config(
     cli: &Cli,
+    settings: &Settings,
     source_rules: SourceRules,
     faults: &mut Faults,
 ) -> IdentityConfig {
-    IdentityConfig {
-        identity: faults.choice(
-            "--source-identity",
-            &cli.source_identity,
-            &[
-                ("auto", IdentityMode::Auto),
-                ("user", IdentityMode::User),
-                ("connection", IdentityMode::Connection),
-            ],
-        ),
-        trusted_proxies: trusted_proxies(&cli.trusted_proxies, faults),
-        weight_policy: faults.choice(
-            "--trust-weight",
-            &cli.trust_weight,
-            &[("true", WeightPolicy::FromSource), ("false", WeightPolicy::FromRules)],
-        ),
-        source_rules,
-        tenant_headers: tenant_headers(&cli.tenant_headers, faults)
-            .with_replica_labels(&cli.replica_labels),
-        replica_labels: Arc::new(ReplicaLabels::new(label_names(
-            "--replica-labels",
-            &cli.replica_labels,
-            faults,
-        ))),
-        has_default_replica_labels: false,
-        group_labels: group_labels(cli, faults),
-    }
-}
-
-/// Sets the replica labels of a configuration that lists none. A label that names groups, or that a
-/// relabelling rule reads, is left out: the operator has a use for it.
-pub fn use_default_replica_labels(config: &mut IdentityConfig, endpoints: &[EndpointSetting]) {
-    let is_in_use = |name: &String| {
-        config.group_labels.names().contains(name)
-            || endpoints.iter().any(|it| needs_label(&it.relabel_rules, name))
-    };
-    let mut names = DEFAULT_REPLICA_LABELS.map(str::to_owned).to_vec();
-    names.retain(|it| !is_in_use(it));
-    config.tenant_headers = config.tenant_headers.clone().with_replica_labels(&names);
-    config.replica_labels = Arc::new(ReplicaLabels::new(&names));
-    config.has_default_replica_labels = true;
-}
-
-fn group_labels(cli: &Cli, faults: &mut Faults) -> GroupLabelNames {
-    for (index, name) in
-        cli.group_labels.iter().enumerate().filter(|it| cli.replica_labels.contains(it.1))
+    let Settings { replica_labels, group_labels, .. } = settings;
+    for (index, name) in group_labels.iter().enumerate().filter(|it| replica_labels.contains(it.1))
     {
-        faults.add_item(
-            "--group-labels",
-            index,
-            format_args!("'{name}' is a replica label too: each replica would be a group"),
-        );
+        let what = format!("'{name}' is a replica label too: each replica would be a group");
+        faults.add_item("--group-labels", index, what);
     }
-    GroupLabelNames::new(label_names("--group-labels", &cli.group_labels, faults))
-}
-
-fn label_names<'n>(flag: &'static str, names: &'n [String], faults: &mut Faults) -> &'n [String] {
-    if names.len() > REPLICA_LABELS_MAX {
-        let what = format!("names more than {REPLICA_LABELS_MAX} labels");
-        faults.add(flag, what);
+    IdentityConfig {
+        identity: settings.source_identity,
+        trusted_proxies: settings.trusted_proxies.clone(),
+        weight_policy: settings.trust_weight,
+        source_rules,
+        tenant_headers: settings.tenant_headers.clone().with_replica_labels(replica_labels),
+        replica_labels: Arc::new(ReplicaLabels::new(replica_labels)),
+        has_default_replica_labels: cli.replica_labels.is_empty(),
+        group_labels: GroupLabelNames::new(group_labels),
     }
-    for (index, name) in names.iter().enumerate() {
-        let why = match name.as_str() {
-            "__name__" => "is the name of the metric",
-            name if name.contains(|c: char| !c.is_ascii_alphanumeric() && c != '_') => {
-                "is not a valid label name"
-            }
-            _ => continue,
-        };
-        faults.add_item(flag, index, format_args!("'{name}' {why}"));
-    }
-    names
-}
-
-fn tenant_headers(names: &[String], faults: &mut Faults) -> TenantHeaders {
-    if names.len() > TENANT_HEADERS_MAX {
-        let what = format!("names more than {TENANT_HEADERS_MAX} headers");
-        faults.add("--tenant-headers", what);
-    }
-    for (index, name) in names.iter().enumerate() {
-        if let Some(why) = why_not_tenant_header(name) {
-            faults.add_item("--tenant-headers", index, format_args!("'{name}' {why}"));
-        }
-    }
-    TenantHeaders::with(names)
-}
-
-fn trusted_proxies(texts: &[String], faults: &mut Faults) -> Vec<Net> {
-    if texts.len() > TRUSTED_PROXIES_MAX {
-        let what = format!("names more than {TRUSTED_PROXIES_MAX} networks");
-        faults.add("--trusted-proxies", what);
-        return Vec::new();
-    }
-    let mut nets = Vec::new();
-    for (index, text) in texts.iter().enumerate() {
-        match text.parse() {
-            Ok(net) => nets.push(net),
-            Err(fault) => {
-                faults.add_item("--trusted-proxies", index, format_args!("'{text}' {fault}"));
-            }
-        }
-    }
-    nets
 }
 
 /// Reads the rules at the key `sources`.
@@ -180,14 +94,7 @@ fn rule_match(rule: &Section<'_>, faults: &mut Faults) -> RuleMatch {
             faults,
         );
     }
-    let ip = section.text("ip", faults);
-    let ip = ip.and_then(|text| match text.parse::<Net>() {
-        Ok(net) => Some(net),
-        Err(fault) => {
-            section.fault("ip", format_args!("'{text}' {fault}"), faults);
-            None
-        }
-    });
+    let ip = section.value("ip", network, faults);
     RuleMatch {
         user: name(&section, "user", faults).map(Into::into),
         cert: name(&section, "cert", faults).map(Into::into),
@@ -210,17 +117,12 @@ fn rule_result(rule: &Section<'_>, faults: &mut Faults) -> RuleResult {
     if rule.node("weight").is_none() && rule.node("group").is_none() {
         rule.fault("weight", "is missing, and group too: give one of them", faults);
     }
-    let weight = rule.text("weight", faults).and_then(|text| {
-        let weight = whole_number(&text).map(Weight);
-        if weight.is_none() {
-            rule.fault(
-                "weight",
-                format_args!("'{text}' is not a whole number of at least 0"),
-                faults,
-            );
-        }
-        weight
-    });
+    let weight = |text: &str| {
+        whole_number(text)
+            .map(Weight)
+            .ok_or(format!("'{text}' is not a whole number of at least 0"))
+    };
+    let weight = rule.value("weight", weight, faults);
     // An empty string is valid: it names the default group.
     let group = rule.text("group", faults);
     if let Some(group) = &group {

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use super::faults::Faults;
 use super::named_files::NamedFiles;
 use super::section::{RefusedKey, Section};
+use super::values::one_of;
 use crate::base::secret::Secret;
-use crate::cli::Cli;
 use crate::tls::files::{
     ClientTlsFiles, Pem, ServerVerification, TlsFile, TlsFileFault, client_config,
     read_certificates, read_key,
@@ -119,42 +119,6 @@ impl From<TlsFileFault> for TlsSettingFault {
     }
 }
 
-/// Reads the flags for an endpoint with this host. Returns `None` if it is not https.
-pub fn from_flags(cli: &Cli, https_host: Option<&str>, faults: &mut Faults) -> Option<TlsSetting> {
-    let Some(host) = https_host else {
-        // The last flag, `--remote-insecure-skip-verify`, is harmless without TLS.
-        faults.reject_given(&given(cli)[..4], "is for an https:// --remote");
-        return None;
-    };
-    let path = |text: &Option<String>| text.as_ref().map(PathBuf::from);
-    let setting = TlsSetting {
-        ca_file: path(&cli.remote_ca_file),
-        cert_file: path(&cli.remote_cert_file),
-        key_file: path(&cli.remote_key_file),
-        server_name: cli.remote_server_name.clone(),
-        insecure_skip_verify: cli.remote_insecure_skip_verify == Some(true),
-        ..TlsSetting::default()
-    };
-    for fault in setting.client(host).err().unwrap_or_default() {
-        faults.add(&format!("--remote-{}", fault.key.replace('_', "-")), fault.what);
-    }
-    if setting.insecure_skip_verify {
-        faults.warn("--remote-insecure-skip-verify: the storage's certificate is not checked, so anybody on the network can pose as the storage");
-    }
-    Some(setting)
-}
-
-/// Returns all flags for TLS, and whether they are given.
-pub fn given(cli: &Cli) -> [(&'static str, bool); 5] {
-    [
-        ("--remote-ca-file", cli.remote_ca_file.is_some()),
-        ("--remote-cert-file", cli.remote_cert_file.is_some()),
-        ("--remote-key-file", cli.remote_key_file.is_some()),
-        ("--remote-server-name", cli.remote_server_name.is_some()),
-        ("--remote-insecure-skip-verify", cli.remote_insecure_skip_verify == Some(true)),
-    ]
-}
-
 const KEYS: &[&str] = &[
     "ca_file",
     "cert_file",
@@ -180,14 +144,13 @@ const REFUSED: &[RefusedKey] = &[
 /// Reads `min_version` and `max_version`, named as in Go.
 pub fn versions(section: &Section<'_>, faults: &mut Faults) -> TlsVersions {
     let mut version = |key: &str, default: u8| {
-        let text = section.text(key, faults);
         let known = [("TLS12", 12), ("TLS13", 13), ("TLS10", 10), ("TLS11", 11)];
-        let version = faults.choice(&section.path(key), &text, &known);
+        let version = section.value(key, one_of(&known), faults).unwrap_or(default);
         // A lower minimum only permits what we never do.
         if version < 12 && key == MAX_VERSION {
             section.fault(key, "is too old: only TLS12 and TLS13 are supported", faults);
         }
-        if text.is_some() { version } else { default }
+        version
     };
     match (version(MIN_VERSION, 12), version(MAX_VERSION, 13)) {
         (13, 12) => {
@@ -217,18 +180,13 @@ pub fn tls(section: &Section<'_>, named: &NamedFiles, faults: &mut Faults) -> Tl
         section.text(key, faults).map(|text| named.path(&text, &section.path(key), faults))
     };
     let (ca_file, cert_file, key_file) = (file("ca_file"), file("cert_file"), file("key_file"));
-    let skips = section.text("insecure_skip_verify", faults);
     TlsSetting {
         ca_file,
         cert_file,
         key_file,
         inline: INLINE_KEYS.map(|key| section.optional(key, faults).map(Secret)),
         server_name: section.text("server_name", faults),
-        insecure_skip_verify: faults.choice(
-            &section.path("insecure_skip_verify"),
-            &skips,
-            &[("false", false), ("true", true)],
-        ),
+        insecure_skip_verify: section.is_true("insecure_skip_verify", faults),
         versions: versions(section, faults),
     }
 }

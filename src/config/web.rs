@@ -10,6 +10,7 @@ use super::file::ConfigFile;
 use super::named_files::NamedFiles;
 use super::section::{RefusedKey, Section, missing_separator, text};
 use super::tls::{MAX_VERSION, MIN_VERSION, versions};
+use super::values::boolean;
 use super::yaml::YamlValue;
 use crate::access::rules::AccessRules;
 use crate::access::users::Users;
@@ -85,8 +86,7 @@ fn check_http_server_config(root: &Section<'_>, faults: &mut Faults) {
     let Some(section) = root.section("http_server_config", faults) else { return };
     section.reject_unknown_keys(&["http2", "headers"], &[], faults);
     // Clients that speak HTTP/2 speak HTTP/1.1 too.
-    let text = section.text("http2", faults);
-    faults.choice(&section.path("http2"), &text, &[("true", ()), ("false", ())]);
+    section.value("http2", boolean, faults);
     let Some(headers) = section.section("headers", faults) else { return };
     for (name, node) in headers.pairs() {
         let is_sent = match &node.value {
@@ -134,15 +134,14 @@ fn tls_server(
         Some(path)
     };
     let (cert, key, authority) = (file("cert_file"), file("key_file"), file("client_ca_file"));
-    let proof = section.text("client_auth_type", faults);
-    let proof = faults.choice(
-        &section.path("client_auth_type"),
-        &proof,
+    let proof = section.choice(
+        "client_auth_type",
         &[
             ("NoClientCert", ClientAuth::None),
             ("VerifyClientCertIfGiven", ClientAuth::IfGiven),
             ("RequireAndVerifyClientCert", ClientAuth::Required),
         ],
+        faults,
     );
     if authority.is_none() && proof != ClientAuth::None {
         section.fault("client_auth_type", "needs a client_ca_file to verify by", faults);

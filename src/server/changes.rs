@@ -1,9 +1,11 @@
 //! Compares two configurations: which changes a reload applies, and which need a restart.
 
+use crate::config::declaration::Reload;
 use crate::config::endpoint::EndpointSetting;
 use crate::config::queue::{Delivery, OnRemoved, QueueSetting};
-use crate::config::{Admin, Cluster, Config};
-use crate::sender::identity::{IdentityConfig, RuleMatch, SourceRules};
+use crate::config::settings::SETTINGS;
+use crate::config::{Cluster, Config};
+use crate::sender::identity::{RuleMatch, SourceRules};
 
 /// The differences between the running configuration and a newly read one.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -17,110 +19,29 @@ pub struct ConfigChanges {
 /// Compares two configurations, and sorts the changes into those that a reload applies and those
 /// that need a restart.
 pub fn between(before: &Config, now: &Config) -> ConfigChanges {
-    // Listing all fields makes the compiler ask for a decision about new ones.
-    let Config {
-        listen,
-        web: source_access,
-        allowed_paths,
-        admin,
-        endpoints,
-        health_tick,
-        expiry,
-        instance_id,
-        recognition,
-        body_bytes_max,
-        merge,
-        hold_window,
-        gap_wait,
-        failback_delay,
-        hold_bytes_max,
-        hold_dir,
-        hold_dir_bytes_max,
-        decoded_bytes_max,
-        lag_max,
-        coverage_min,
-        state,
-        connections_max,
-        groups_max,
-        sources_max,
-        cores,
-        driver,
-        shutdown_timeout,
-        log_format,
-        log_level,
-        cluster,
-        endpoints_file: _,
-        warnings: _,
-        odd_settings: _,
-    } = before;
-    let address = |admin: &Option<Admin>| admin.as_ref().map(|it| it.address);
-    let web = |admin: &Option<Admin>| admin.as_ref().and_then(|it| it.web.clone());
-    let fixed = [
-        ("--listen", *listen != now.listen),
-        ("--web-config", *source_access != now.web),
-        ("--admin", address(admin) != address(&now.admin)),
-        ("--admin-web-config", web(admin) != web(&now.admin)),
-        ("--instance-id", *instance_id != now.instance_id),
-        ("--source-identity", recognition.identity != now.recognition.identity),
-        (
-            "--tenant-headers",
-            recognition.tenant_headers.names != now.recognition.tenant_headers.names,
-        ),
-        ("--trust-weight", recognition.weight_policy != now.recognition.weight_policy),
-        ("--state", *state != now.state),
-        ("--hold-dir", *hold_dir != now.hold_dir),
-        ("--hold-dir-size", *hold_dir_bytes_max != now.hold_dir_bytes_max),
-        ("--cores", *cores != now.cores),
-        ("--driver", *driver != now.driver),
-        ("--log-format", *log_format != now.log_format),
-    ];
-    let IdentityConfig {
-        identity: _,
-        trusted_proxies,
-        weight_policy: _,
-        source_rules,
-        tenant_headers: _,
-        replica_labels,
-        has_default_replica_labels: _,
-        group_labels,
-    } = recognition;
-    let free = [
-        ("--replica-labels", *replica_labels != now.recognition.replica_labels),
-        ("--group-labels", *group_labels != now.recognition.group_labels),
-        ("--trusted-proxies", *trusted_proxies != now.recognition.trusted_proxies),
-        ("sources", *source_rules != now.recognition.source_rules),
-        ("--health-tick", *health_tick != now.health_tick),
-        ("--health-expiry", expiry.expiry != now.expiry.expiry),
-        ("--health-expiry-max", expiry.expiry_max != now.expiry.expiry_max),
-        ("--allow-paths", *allowed_paths != now.allowed_paths),
-        ("--max-body", *body_bytes_max != now.body_bytes_max),
-        ("--merge", *merge != now.merge),
-        ("--hold-window", *hold_window != now.hold_window),
-        ("--gap-wait", *gap_wait != now.gap_wait),
-        ("--failback-delay", *failback_delay != now.failback_delay),
-        ("--hold-memory", *hold_bytes_max != now.hold_bytes_max),
-        ("--max-decoded", *decoded_bytes_max != now.decoded_bytes_max),
-        ("--max-lag", *lag_max != now.lag_max),
-        ("--min-coverage", *coverage_min != now.coverage_min),
-        ("--max-connections", *connections_max != now.connections_max),
-        ("--max-groups", *groups_max != now.groups_max),
-        ("--max-sources", *sources_max != now.sources_max),
-        ("--shutdown-timeout", *shutdown_timeout != now.shutdown_timeout),
-        ("--log-level", *log_level != now.log_level),
-    ];
     let mut changes = ConfigChanges::default();
-    if moves_groups(source_rules, &now.recognition.source_rules) {
+    let (rules, new_rules) = (&before.recognition.source_rules, &now.recognition.source_rules);
+    if moves_groups(rules, new_rules) {
         let what =
             "rules that set a group, and the rules before them, can't change without a restart";
         changes.faults.push(format!("sources: {what}: restart"));
     }
-    let fixed = fixed.into_iter().chain(cluster_changes(cluster.as_ref(), now.cluster.as_ref()));
-    for (flag, _) in fixed.filter(|(_, differs)| *differs) {
-        changes.faults.push(format!("{flag} can't change while it runs: restart"));
+    diff_endpoints(&before.endpoints, &now.endpoints, &mut changes);
+    if rules != new_rules {
+        changes.taken.push("sources changed".to_owned());
     }
-    diff_endpoints(endpoints, &now.endpoints, &mut changes);
-    let free = free.into_iter().filter(|(_, differs)| *differs);
-    changes.taken.extend(free.map(|(flag, _)| format!("{flag} changed")));
+    for setting in SETTINGS.iter() {
+        let flag = &setting.flag;
+        let is_changed = (setting.differs)(&before.settings, &now.settings)
+            || differs_in_cluster(flag, before.cluster.as_ref(), now.cluster.as_ref());
+        match setting.reload {
+            Reload::Yes if is_changed => changes.taken.push(format!("{flag} changed")),
+            Reload::No | Reload::Content if is_changed => {
+                changes.faults.push(format!("{flag} can't change while it runs: restart"));
+            }
+            _ => {}
+        }
+    }
     changes
 }
 
@@ -139,46 +60,18 @@ fn moves_groups(before: &SourceRules, now: &SourceRules) -> bool {
     (gives_groups(before) || gives_groups(now)) && without_weights(before) != without_weights(now)
 }
 
-/// Returns each cluster flag, and whether its value has changed.
-fn cluster_changes(
-    before: Option<&Cluster>,
-    now: Option<&Cluster>,
-) -> impl Iterator<Item = (&'static str, bool)> {
-    let differs = match (before, now) {
-        (Some(before), Some(now)) => {
-            let Cluster {
-                bind,
-                advertise,
-                peers,
-                name,
-                keys,
-                size,
-                etcd,
-                mode,
-                has_copies,
-                settle_max,
-                first_settle_max,
-            } = before;
-            vec![
-                ("--cluster-bind", *bind != now.bind),
-                ("--cluster-advertise", *advertise != now.advertise),
-                ("--cluster-connect", *peers != now.peers),
-                ("--cluster-name", *name != now.name),
-                ("--cluster-key-file", *keys != now.keys),
-                ("--cluster-size", *size != now.size),
-                ("--cluster-lease", *etcd != now.etcd),
-                ("--cluster-mode", *mode != now.mode),
-                ("--cluster-copies", *has_copies != now.has_copies),
-                (
-                    "--cluster-settle",
-                    *settle_max != now.settle_max
-                        || *peers == now.peers && *first_settle_max != now.first_settle_max,
-                ),
-            ]
-        }
-        (before, now) => vec![("--cluster-bind", before.is_some() != now.is_some())],
+/// Returns whether a cluster's flag has changed in a way that its value does not show: its file has
+/// another content, or it begins or ends a cluster on the default address.
+fn differs_in_cluster(flag: &str, before: Option<&Cluster>, now: Option<&Cluster>) -> bool {
+    let (Some(before), Some(now)) = (before, now) else {
+        return flag == "--cluster-bind" && before.is_some() != now.is_some();
     };
-    differs.into_iter()
+    let password = |it: &Cluster| Some(it.etcd.as_ref()?.login.as_ref()?.password.clone());
+    match flag {
+        "--cluster-key-file" => before.keys != now.keys,
+        "--cluster-lease-password-file" => password(before) != password(now),
+        _ => false,
+    }
 }
 
 fn diff_endpoints(
@@ -281,6 +174,7 @@ mod tests {
     use crate::base::time::Millis;
     use crate::cli::Cli;
     use crate::config::queue::{OutOfOrder, Sync};
+    use crate::sender::identity::IdentityConfig;
 
     fn config(change: impl FnOnce(&mut Cli)) -> Config {
         let mut cli = Cli { instance_id: Some("i".into()), ..Cli::default() };
@@ -313,14 +207,48 @@ mod tests {
             "--instance-id",
             "--source-identity",
             "--state",
+            "--cluster-bind",
             "--cores",
             "--driver",
             "--log-format",
-            "--cluster-bind",
         ];
         let expected = flags.map(|flag| format!("{flag} can't change while it runs: restart"));
         assert_eq!(changes.faults, expected);
-        assert_eq!(changes.taken, ["--max-body changed", "--merge changed", "--log-level changed"]);
+        assert_eq!(changes.taken, ["--merge changed", "--max-body changed", "--log-level changed"]);
+    }
+
+    #[test]
+    fn another_spelling_of_the_same_value_is_no_change() {
+        let now = config(|cli| {
+            cli.listen = vec![":9091".into()];
+            cli.cores = Some("auto".into());
+            cli.hold_window = Some("120s".into());
+            cli.cluster_insecure = Some(false);
+            cli.tenant_headers = vec!["x-scope-orgid".into()];
+        });
+        assert_eq!(between(&config(|_| {}), &now), ConfigChanges::default());
+    }
+
+    #[test]
+    fn a_cluster_needs_a_restart_to_begin_and_for_new_keys_in_the_same_file() {
+        let file = tempfile::NamedTempFile::new().expect("a new file").into_temp_path();
+        let with_key = |letter: &str| {
+            std::fs::write(&file, letter.repeat(42) + "A=").expect("a new file");
+            config(|cli| {
+                cli.cluster_bind = Some("127.0.0.1".into());
+                cli.cluster_key_file = Some(file.display().to_string());
+            })
+        };
+        let faults = between(&with_key("a"), &with_key("b")).faults;
+        assert_eq!(faults, ["--cluster-key-file can't change while it runs: restart"]);
+        let on_default_address = config(|cli| {
+            cli.cluster_bind = Some("0.0.0.0:6746".into());
+            cli.cluster_advertise = Some("127.0.0.1".into());
+            cli.cluster_insecure = Some(true);
+        });
+        let alone = Config { cluster: None, ..on_default_address.clone() };
+        let faults = between(&alone, &on_default_address).faults;
+        assert_eq!(faults, ["--cluster-bind can't change while it runs: restart"]);
     }
 
     #[test]

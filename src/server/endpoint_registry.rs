@@ -110,13 +110,13 @@ impl EndpointRegistry {
             common_route: Route::common(),
             identity_config: Arc::new(config.recognition.clone()),
             exposure: Exposure {
-                allowed_paths: config.allowed_paths.clone(),
-                is_reached_from_network: (config.listen.iter())
+                allowed_paths: config.settings.allow_paths.clone(),
+                is_reached_from_network: (config.settings.listen.iter())
                     .any(|it| !it.ip().to_canonical().is_loopback()),
             },
-            merge: config.merge,
-            body_bytes_max: config.body_bytes_max,
-            decoded_bytes_max: config.decoded_bytes_max,
+            merge: config.settings.merge,
+            body_bytes_max: config.settings.max_body,
+            decoded_bytes_max: config.settings.max_decoded,
             body_budget: common.budget.clone(),
             relay: common.relaying.clone(),
         }
@@ -164,7 +164,7 @@ impl EndpointRegistry {
             is_trial: setting.is_trial,
             retries_rate_limits: setting.retries_rate_limits,
             queues_in_outage: setting.queues_in_outage,
-            route: Arc::new(setting.route(&config.instance_id)),
+            route: Arc::new(setting.route(&config.settings.instance_id)),
             has_login: setting.has_login(),
             credentials,
             loan_rules: setting.loan_rules(),
@@ -270,13 +270,14 @@ mod tests {
     use crate::runtime::log::{Format, Level};
 
     fn config(urls: &[(&str, &str)]) -> Config {
-        let config = Config::from_cli(&Cli::default()).expect("it needs nothing");
+        let cli = Cli { instance_id: Some("i".into()), ..Cli::default() };
+        let config = Config::from_cli(&cli).expect("it needs nothing");
         let endpoints = urls.iter().map(|(name, remote)| {
             let cli = Cli { remote: Some((*remote).to_owned()), ..Cli::default() };
             let one = Config::from_cli(&cli).expect("a good url").endpoints.swap_remove(0);
             Setting { name: (*name).to_owned(), ..one }
         });
-        Config { endpoints: endpoints.collect(), instance_id: "i".into(), ..config }
+        Config { endpoints: endpoints.collect(), ..config }
     }
 
     #[test]

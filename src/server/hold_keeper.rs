@@ -220,7 +220,7 @@ impl Keeper {
         earlier: &[JournalFile],
         messages: &Receiver<Message>,
     ) -> ControlFlow<()> {
-        let (ledgers, gap_wait) = (self.ledgers.clone(), self.config.gap_wait);
+        let (ledgers, gap_wait) = (self.ledgers.clone(), self.config.settings.gap_wait);
         let (due, unix_due) =
             (self.clock.now().after(gap_wait), self.clock.unix_now().after(gap_wait));
         let waiting = || {
@@ -289,7 +289,12 @@ impl Keeper {
     fn read(&self, disk: LockedDir) -> io::Result<OpenedHoldDir<LockedDir>> {
         // This leaves out the records of sent requests.
         let settings = HoldDirSettings { memory_bytes_max: 0, ..settings_of(&self.config) };
-        recovery::open(disk, &settings, &GroupRegistry::new(1, self.config.sources_max), self.clock)
+        recovery::open(
+            disk,
+            &settings,
+            &GroupRegistry::new(1, self.config.settings.max_sources),
+            self.clock,
+        )
     }
 
     /// Returns a loss for each group with held requests.
@@ -298,8 +303,9 @@ impl Keeper {
         for (seat, _, record, time) in &opened.records {
             if let Inherited::Held(request) = record {
                 let new = Loss::new(LossCause::Dropped, message.into(), self.clock.unix_now());
-                let one =
-                    new.between(time.0, time.0).of_request(request, self.config.decoded_bytes_max);
+                let one = new
+                    .between(time.0, time.0)
+                    .of_request(request, self.config.settings.max_decoded);
                 let group = seat.name.labels();
                 let loss = all.entry(group.clone()).or_insert_with(|| Loss {
                     group: Some(group),

@@ -67,7 +67,7 @@ impl HoldSetup {
         groups: &GroupRegistry,
     ) -> Result<HoldSetup, StartError> {
         let config = start.config;
-        if let HoldDirSetting::At(path) = &config.hold_dir {
+        if let HoldDirSetting::At(path) = &config.settings.hold_dir {
             let recovered = recover(start, path, groups)
                 .map_err(|error| StartError::HoldDir(path.clone(), error))?;
             return Ok(HoldSetup { recovered: Some(recovered), own: None });
@@ -112,7 +112,7 @@ impl HoldSetup {
                 // The writer may delete a damaged file as soon as it starts.
                 running.save_losses();
             }
-            let mut reader = ledgers.context.body_reader(config.decoded_bytes_max);
+            let mut reader = ledgers.context.body_reader(config.settings.max_decoded);
             let times = || opened.records.iter().map(|it| it.3);
             // The clock may have been set back.
             let now = times().map(|it| it.after(Millis(1))).fold(clock.unix_now(), Ord::max);
@@ -125,7 +125,7 @@ impl HoldSetup {
                 inherit_at_startup(ledgers, &mut reader, (&seat, &source), record, origin, at);
             }
             // A recovered request waits for the promoted source to return, and then for a window at most.
-            guard.finish(config.expiry.expiry_max.after(config.hold_window))?;
+            guard.finish(config.settings.health_expiry_max.after(config.settings.hold_window))?;
             // Only now is it known which journal files are still needed.
             running.start_writer(opened.dir, own.cloned(), clock)?;
         }
@@ -138,7 +138,7 @@ impl HoldSetup {
 
 fn recover(start: Start<'_>, path: &Path, groups: &GroupRegistry) -> io::Result<Recovered> {
     let (Start { config, watch, clock, log }, disk) = (start, lock(start, path)?);
-    let guard = watch.begin_recovery(path, (config.hold_window, clock.unix_now()), log)?;
+    let guard = watch.begin_recovery(path, (config.settings.hold_window, clock.unix_now()), log)?;
     let opened = recovery::open(disk, &settings_of(config), groups, clock)?;
     for warning in &opened.warnings {
         log.warn(&format!("--hold-dir {}: {warning}", path.display()));
@@ -149,7 +149,7 @@ fn recover(start: Start<'_>, path: &Path, groups: &GroupRegistry) -> io::Result<
 
 /// Waits for the last process, which frees its port at the beginning of its stop and its directory at the end.
 fn lock(Start { config, watch, clock, log }: Start<'_>, path: &Path) -> io::Result<LockedDir> {
-    let (timeout, began) = (config.shutdown_timeout.after(UNLOCK_MARGIN), clock.now());
+    let (timeout, began) = (config.settings.shutdown_timeout.after(UNLOCK_MARGIN), clock.now());
     let mut is_logged = false;
     loop {
         // A folder that exists keeps its mode: others may need it. Its files are private in any case.

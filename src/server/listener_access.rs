@@ -8,15 +8,15 @@ use std::thread::JoinHandle;
 use super::start_error::StartError;
 use crate::access::password_checker::PasswordChecker;
 use crate::access::rules::{AccessRules, ListenerAccess, ReadRules};
-use crate::config::{Admin, Config, web};
+use crate::config::{Config, web};
 use crate::runtime::log::Log;
 use crate::tls::ClientTls;
 use crate::tls::node_certificate::NodeCertificate;
 
 /// Loads the admin listener's users and TLS settings from `--admin-web-config`. Without it,
 /// everybody has access.
-pub fn admin_access(admin: Option<&Admin>, log: &Log) -> Result<ListenerAccess, StartError> {
-    let read: ReadRules = match admin.and_then(|admin| admin.web.clone()) {
+pub fn admin_access(config: &Config, log: &Log) -> Result<ListenerAccess, StartError> {
+    let read: ReadRules = match config.settings.admin_web_config.clone() {
         Some(path) => read_rules(path, None),
         None => Box::new(|| AccessRules::open_to_all().map_err(|error| vec![error.to_string()])),
     };
@@ -39,7 +39,7 @@ pub struct SourceAccess {
 /// Loads the data listeners' users and TLS settings from `--web-config`, and starts the password
 /// thread.
 pub fn source_access(config: &Config, log: &Log) -> Result<SourceAccess, StartError> {
-    let Some(path) = config.web.clone() else { return Ok(SourceAccess::default()) };
+    let Some(path) = config.settings.web_config.clone() else { return Ok(SourceAccess::default()) };
     let node_certificate = match &config.cluster {
         Some(cluster) => {
             let fault = |error| StartError::Cluster(cluster.bind, io::Error::other(error));

@@ -27,7 +27,7 @@ pub struct OutageQueues(Option<PathBuf>);
 
 impl OutageQueues {
     pub fn of(config: &Config, home: Option<&StateHome>) -> OutageQueues {
-        OutageQueues(match (&config.hold_dir, config.listen[0].port()) {
+        OutageQueues(match (&config.settings.hold_dir, config.settings.listen[0].port()) {
             (HoldDirSetting::At(dir), _) => Some(dir.join("queues")),
             (HoldDirSetting::Own, port @ 1..) => {
                 home.and_then(StateHome::path).map(|it| it.join(format!("queues-{port}")))
@@ -50,7 +50,7 @@ impl OutageQueues {
         let volume = rustix::fs::statvfs(&dir)?;
         let free = volume.f_bavail.saturating_mul(volume.f_frsize);
         let share = free / FREE_SPACE_PARTS / config.endpoints.len() as u64;
-        let one_request = (config.body_bytes_max + QUEUE_HEAD_BYTES_MAX) as u64;
+        let one_request = (config.settings.max_body + QUEUE_HEAD_BYTES_MAX) as u64;
         Ok(Some(QueueSetting::for_outages(dir, share.min(QUEUE_BYTES_MAX).max(one_request))))
     }
 

@@ -75,9 +75,9 @@ impl OwnHoldDir {
     /// Returns whether a process with this configuration holds samples, and can be started again as
     /// the same.
     pub fn is_wanted(config: &Config) -> bool {
-        config.hold_dir == HoldDirSetting::Own
-            && config.merge != MergeMode::Off
-            && config.listen.iter().all(|it| it.port() != 0)
+        config.settings.hold_dir == HoldDirSetting::Own
+            && config.settings.merge != MergeMode::Off
+            && config.settings.listen.iter().all(|it| it.port() != 0)
             && !config.endpoints.iter().any(|it| it.is_trial)
     }
 
@@ -87,7 +87,7 @@ impl OwnHoldDir {
         let choose = || {
             DirBuilder::new().recursive(true).mode(0o700).create(home)?;
             let may_be_own = |it: &OwnHoldDir| match it.addresses() {
-                Some(listed) if overlap(&listed, &config.listen) => true,
+                Some(listed) if overlap(&listed, &config.settings.listen) => true,
                 Some(listed) => it.has_owner(&hash_of(&listed, config)) && !it.is_locked(),
                 None => it.has_owner(&owner_of(config)) || !it.is_locked(),
             };
@@ -97,7 +97,7 @@ impl OwnHoldDir {
             };
             all.filter(may_be_own)
                 .max_by_key(rank)
-                .map_or_else(|| create(home, config.listen[0].port()), Ok)
+                .map_or_else(|| create(home, config.settings.listen[0].port()), Ok)
         };
         choose().map_err(|error: io::Error| format!("{}: {error}", home.display()))
     }
@@ -105,7 +105,8 @@ impl OwnHoldDir {
     /// Marks the directory as this process's, and its port's earlier ones as left behind. The caller must
     /// have locked it. On a full disk the next process has to do with the directory's name.
     pub fn adopt(&self, config: &Config) {
-        let addresses = String::from_iter(config.listen.iter().map(|it| format!("{it}\n")));
+        let addresses =
+            String::from_iter(config.settings.listen.iter().map(|it| format!("{it}\n")));
         let _ = self.write_if_changed(LISTEN_FILE, &addresses);
         for other in self.others().filter(|it| it.is_of_port(config) && !it.is_left_behind()) {
             if other.shares_address(config) != Some(false) && !other.is_locked() {
@@ -187,6 +188,7 @@ impl OwnHoldDir {
 
     pub fn is_of_port(&self, config: &Config) -> bool {
         config
+            .settings
             .listen
             .iter()
             .any(|it| has_prefix(&self.path, &format!("{NAME_PREFIX}{}-", it.port())))
@@ -198,7 +200,7 @@ impl OwnHoldDir {
     }
 
     fn shares_address(&self, config: &Config) -> Option<bool> {
-        Some(overlap(&self.addresses()?, &config.listen))
+        Some(overlap(&self.addresses()?, &config.settings.listen))
     }
 
     fn is_locked(&self) -> bool {
@@ -237,7 +239,7 @@ impl OwnHoldDir {
 
 /// Hashes all that decides where a held sample is stored. Secrets are left out, since they rotate.
 pub fn owner_of(config: &Config) -> String {
-    hash_of(&config.listen, config)
+    hash_of(&config.settings.listen, config)
 }
 
 fn hash_of(listen: &[SocketAddr], config: &Config) -> String {
@@ -301,12 +303,12 @@ fn create(home: &Path, port: u16) -> io::Result<OwnHoldDir> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::Cli;
+    use crate::cli::CommandLine;
 
     fn config(flags: &str) -> Config {
         let args = Vec::from_iter(flags.split(' ').map(String::from));
-        let Ok(cli) = Cli::parse(&args) else { panic!("{flags}") };
-        Config::from_cli(&cli).expect("good flags")
+        let Ok(line) = CommandLine::parse(&args) else { panic!("{flags}") };
+        Config::from_cli(&line.flags).expect("good flags")
     }
 
     #[test]

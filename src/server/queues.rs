@@ -64,7 +64,7 @@ pub fn await_outage_queues(
     clock: Clock,
     context: &LedgerContext,
 ) {
-    let deadline = clock.now().after(config.shutdown_timeout);
+    let deadline = clock.now().after(config.settings.shutdown_timeout);
     while outage_queues.are_in_use(config) && clock.now() < deadline {
         std::thread::sleep(TICK_100MS.into());
     }
@@ -204,7 +204,7 @@ impl OpenedQueue {
             send: setting.send_settings(out_of_order),
             sources: admin_state.known_sources.clone(),
             losses: admin_state.ledgers.context.losses.clone(),
-            decoded_bytes_max: config.decoded_bytes_max,
+            decoded_bytes_max: config.settings.max_decoded,
             seed: random_seed(),
             clock: admin_state.clock,
             log: admin_state.log.clone(),
@@ -233,7 +233,7 @@ impl ActiveQueue {
     /// Applies a reload that keeps the queue.
     pub fn change(&mut self, endpoint: &Arc<Endpoint>, setting: QueueSetting, config: &Config) {
         (self.endpoint, self.setting) = (endpoint.clone(), setting);
-        self.sender.change(endpoint.clone(), config.decoded_bytes_max);
+        self.sender.change(endpoint.clone(), config.settings.max_decoded);
     }
 
     /// Returns the queue as the admin listener shows it.

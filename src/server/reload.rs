@@ -251,9 +251,11 @@ impl Reloader {
             self.close_later(state, retiring);
         }
         self.thread_settings.store(Arc::new(thread_settings::of(&config)));
-        admin_state.log.set_level(config.log_level);
-        admin_state.ledgers.context.memory.set_budget(config.hold_bytes_max);
-        admin_state.groups.set_bounds(config.groups_max, thread_settings::sources_max(&config));
+        admin_state.log.set_level(config.settings.log_level);
+        admin_state.ledgers.context.memory.set_budget(config.settings.hold_memory);
+        admin_state
+            .groups
+            .set_bounds(config.settings.max_groups, thread_settings::sources_max(&config));
         state.hold_keeper.iter().for_each(|it| it.on_reload(&config));
         (state.config, state.registry) = (config, registry);
         admin_state.upstreams.store(Arc::new(state.upstreams_for_status()));

@@ -95,8 +95,8 @@ impl RunningHoldDir {
 
 pub(super) fn settings_of(config: &Config) -> HoldDirSettings {
     HoldDirSettings {
-        bytes_max: config.hold_dir_bytes_max as u64,
-        memory_bytes_max: config.hold_bytes_max,
+        bytes_max: config.settings.hold_dir_size as u64,
+        memory_bytes_max: config.settings.hold_memory,
         replica_labels: config.recognition.replica_labels.clone(),
     }
 }

@@ -12,31 +12,31 @@ use crate::sender::identity::IdentityMode;
 /// Extracts from the configuration the settings that the threads other than the cores use.
 pub fn of(config: &Config) -> ThreadSettings {
     ThreadSettings {
-        tick: config.health_tick,
-        expiry: config.expiry,
-        lag_max: config.lag_max,
-        coverage_min: config.coverage_min,
-        merge: config.merge,
+        tick: config.settings.health_tick,
+        expiry: config.expiry(),
+        lag_max: config.settings.max_lag,
+        coverage_min: config.settings.min_coverage,
+        merge: config.settings.merge,
         is_mirror: config.cluster.as_ref().is_some_and(|it| it.mode == ClusterMode::Mirror),
         takes_late_samples: config
             .endpoints
             .iter()
             .all(|it| it.out_of_order == OutOfOrder::Allowed),
-        hold_window: config.hold_window,
-        gap_wait: config.gap_wait,
-        failback_delay: config.failback_delay,
+        hold_window: config.settings.hold_window,
+        gap_wait: config.settings.gap_wait,
+        failback_delay: config.settings.failback_delay,
         grouped_pair_labels: config.recognition.group_labels.pair_labels(),
         has_group_labels: !config.recognition.group_labels.is_empty(),
         has_replica_labels: !config.recognition.replica_labels.is_empty(),
-        decoded_bytes_max: config.decoded_bytes_max,
-        connections_max: config.connections_max.min(connections_that_fit(config)),
-        shutdown_timeout: config.shutdown_timeout,
+        decoded_bytes_max: config.settings.max_decoded,
+        connections_max: config.settings.max_connections.min(connections_that_fit(config)),
+        shutdown_timeout: config.settings.shutdown_timeout,
     }
 }
 
 /// Returns a warning if the limit of open files allows fewer connections than configured.
 pub fn descriptor_warning(config: &Config) -> Option<String> {
-    let (fit, wanted) = (connections_that_fit(config), config.connections_max);
+    let (fit, wanted) = (connections_that_fit(config), config.settings.max_connections);
     let warning =
         || format!("max connections lowered from {wanted} to {fit}; raise ulimit -n to allow more");
     (fit < wanted).then(warning)
@@ -67,7 +67,7 @@ fn descriptors_of(config: &Config) -> (usize, usize) {
     (
         2 * connections,
         queues.chain(for_outages).sum::<usize>()
-            + process::admin_descriptors(config.admin.is_some()),
+            + process::admin_descriptors(config.settings.admin.is_some()),
     )
 }
 
@@ -75,8 +75,10 @@ fn descriptors_of(config: &Config) -> (usize, usize) {
 /// connection is one.
 pub fn sources_max(config: &Config) -> usize {
     match config.recognition.identity {
-        IdentityMode::Auto | IdentityMode::User => config.sources_max,
-        IdentityMode::Connection => config.sources_max.max(config.connections_max),
+        IdentityMode::Auto | IdentityMode::User => config.settings.max_sources,
+        IdentityMode::Connection => {
+            config.settings.max_sources.max(config.settings.max_connections)
+        }
     }
 }
 

@@ -31,8 +31,8 @@ const ORDER: [&str; 28] = [
     "proxy",
     "diagnosis",
     "admin",
-    "cli",
     "config",
+    "cli",
     "config_tests",
     "server",
     "ctl",
@@ -43,7 +43,7 @@ const ORDER: [&str; 28] = [
 ];
 
 /// The first module that may do everything that a program does.
-const ROOF: &str = "cli";
+const ROOF: &str = "config";
 
 /// Capabilities without any I/O.
 const PURE: [&str; 4] = ["base", "wire", "relabel", "diagnosis"];

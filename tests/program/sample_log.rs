@@ -41,7 +41,7 @@ fn the_originals_sample_log_is_reproduced_line_by_line() {
     let groups = GroupRegistry::new(1, 1);
     let group = groups.group(&Default::default()).expect("there is room");
     let mut log = String::new();
-    write(&mut log, 43, &opening_lines(&config, &config.listen));
+    write(&mut log, 43, &opening_lines(&config, &config.settings.listen));
 
     let heard = |source: u64, weight: u64, port: u16| HeardSource {
         source: SourceId(source),
@@ -71,7 +71,7 @@ fn the_originals_sample_log_is_reproduced_line_by_line() {
         let snapshot =
             GroupSnapshot { view, candidates, wanted: None, is_lead_certain: true, now, unix_now };
         let change = snapshot
-            .check_silence(&config.expiry)
+            .check_silence(&config.expiry())
             .and_then(|(event, silence)| group.on_event(event, silence));
         write(
             &mut log,

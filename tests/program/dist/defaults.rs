@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use highlander::config::settings::SETTINGS;
+
 use crate::dist::kubernetes::{configuration_of, manifests};
-use crate::dist::manual::defaults;
+use crate::dist::read;
 use crate::dist::yaml::documents;
-use crate::dist::{highlander, read};
 
 /// Keys that name an address or a file, which each installation has to choose.
 const PLACES: [&str; 7] = [
@@ -19,10 +20,9 @@ const PLACES: [&str; 7] = [
     "cluster_key_file",
 ];
 
-/// Returns the program's default for each key, as `--help` names it.
+/// Returns the program's default for each key, empty if it has none.
 fn defaults_by_key() -> BTreeMap<String, String> {
-    let all = defaults(&highlander(&["--help"]).1).into_iter();
-    all.map(|(flag, default)| (flag[2..].replace('-', "_"), default)).collect()
+    SETTINGS.iter().map(|it| (it.key.to_owned(), it.default.clone().unwrap_or_default())).collect()
 }
 
 #[test]

@@ -1,9 +1,12 @@
 //! The manual page and `docs/configuration.md` name exactly the flags, keys, defaults and commands
 //! of the program.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
+
+use highlander::config::declaration::Reload;
+use highlander::config::settings::{SETTINGS, Setting};
 
 use crate::dist::{highlander, printed, read, root, scratch};
 
@@ -62,47 +65,50 @@ fn the_manual_has_each_line_of_help_and_no_other_flag() {
     }
 }
 
-/// Each flag of `--help` with its default, empty if none is named.
-pub fn defaults(help: &str) -> BTreeMap<String, String> {
-    let options = help.split("Listeners:").nth(1).and_then(|rest| rest.split("Commands:").next());
-    let options = options.expect("help names the options").replace("\n  -", "\n\n-");
-    let of_option = |option: &str| {
-        let words: Vec<&str> = option.split_whitespace().collect();
-        let flag = words.iter().find(|word| word.starts_with("--"))?.trim_end_matches(',');
-        let text = words.join(" ");
-        let default = text.rsplit_once("(default").and_then(|(_, rest)| rest.split(')').next());
-        let default = default.unwrap_or_default().trim_start_matches(':').trim();
-        Some((flag.to_owned(), default.to_owned()))
+/// Returns the row of a setting in `docs/configuration.md`.
+fn row(setting: &Setting) -> String {
+    let short = setting.short.map(|short| format!("`-{short}`, ")).unwrap_or_default();
+    let key = format!("`{}`", setting.key);
+    let (key, reload) = match setting.reload {
+        Reload::Yes | Reload::WithEndpoint => (&*key, "yes"),
+        Reload::No => (&*key, "no"),
+        Reload::Content => (&*key, "its content"),
+        Reload::FlagOnly => ("", ""),
     };
-    options.split("\n\n").filter_map(of_option).collect()
+    let default = match setting.default.as_deref() {
+        Some(value) if !value.contains(' ') => format!("`{value}`"),
+        words => words.unwrap_or_default().to_owned(),
+    };
+    let Setting { flag, meaning, .. } = setting;
+    format!("| {short}`{flag}` | {key} | {default} | {meaning} | {reload} |\n")
+        .replace("|  |", "| |")
+        .replace("|  |", "| |")
 }
 
 #[test]
-fn the_page_has_the_defaults_that_help_names() {
-    let defaults = defaults(&highlander(&["--help"]).1);
-    assert!(defaults.len() > 40, "only {} flags were read", defaults.len());
-    assert_eq!(defaults["--remote-timeout"], "30s");
+fn the_tables_of_the_page_are_those_of_the_declarations() {
+    let table = |group: &[Setting]| {
+        let head = "| flag | key | default | meaning | reload |\n|---|---|---|---|---|";
+        format!("### {}\n\n{head}\n{}\n", group[0].group, String::from_iter(group.iter().map(row)))
+    };
+    let tables = String::from_iter(SETTINGS.chunk_by(|a, b| a.group == b.group).map(table));
+    let mut page = read("docs/configuration.md");
+    let [begin, end] =
+        ["### ", "## How values"].map(|it| page.find(it).expect("it has the heading"));
+    if std::env::var_os("HIGHLANDER_WRITE_MANUAL").is_some() {
+        page.replace_range(begin..end, &tables);
+        return fs::write(root().join("docs/configuration.md"), page).expect("it can be written");
+    }
+    assert!(page[begin..end] == tables, "run this test with HIGHLANDER_WRITE_MANUAL=1:\n{tables}");
+}
 
-    let page = read("docs/configuration.md");
-    let rows = page.lines().filter(|line| line.starts_with("| `-")).map(|line| {
-        let cells: Vec<&str> = line.split('|').map(str::trim).collect();
-        let flag = cells[1].split(['`', ' ']).find(|word| word.starts_with("--"));
-        let flag = flag.unwrap_or_else(|| panic!("{line}: no long flag"));
-        (
-            flag.to_owned(),
-            (cells[2].trim_matches('`').to_owned(), cells[3].trim_matches('`').to_owned()),
-        )
-    });
-    let rows: BTreeMap<_, _> = rows.collect();
-    let expected = defaults.iter().map(|(flag, default)| {
-        // Every flag but these is a key too, as a test of the configuration asserts.
-        let key = match flag.as_str() {
-            "--config" | "--version" | "--help" => String::new(),
-            flag => flag[2..].replace('-', "_"),
-        };
-        (flag.clone(), (key, default.clone()))
-    });
-    assert_eq!(rows, expected.collect());
+#[test]
+fn help_names_each_setting_and_its_default_without_markdown() {
+    let help = Vec::from_iter(highlander(&["--help"]).1.split_whitespace()).join(" ");
+    assert!(SETTINGS.iter().all(|it| flags(&help).contains(&*it.flag)), "{help}");
+    assert!(help.contains("sending and the response (default 30s) -i, --instance-id"), "{help}");
+    assert!(help.contains("of load balancers whose") && !help.contains(".md"), "{help}");
+    assert!(!help.contains('`'), "{help}");
 }
 
 #[test]

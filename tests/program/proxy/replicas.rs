@@ -371,7 +371,7 @@ fn a_request_with_series_of_several_replicas_is_parted() {
 fn an_agent_with_both_replicas_goes_on_while_there_is_no_room_for_the_standbys() {
     let endpoint = Endpoint::storage();
     let mut config = config("auto", &endpoint);
-    config.hold_bytes_max = 1 << 20;
+    config.settings.hold_memory = 1 << 20;
     let proxy = Proxy::run(config);
     let mut agent = proxy.connect();
     let (mut at, deadline) = (long_ago_ms(), Instant::now() + Duration::from_secs(60));
