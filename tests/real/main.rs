@@ -36,6 +36,7 @@ mod incidents;
 mod ingress;
 #[path = "../judge/mod.rs"]
 mod judge;
+#[path = "../support/listener.rs"]
 mod listener;
 mod managed;
 mod merge;
