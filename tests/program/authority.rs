@@ -1,6 +1,6 @@
 //! A certificate authority made for a test, and endpoints that speak TLS with its certificates.
 
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -173,14 +173,7 @@ impl Secure {
         answer: impl Fn(&Got) -> Vec<u8> + Send + Sync + 'static,
     ) -> Secure {
         Secure::raw(config, move |stream, connection| {
-            let mut unread = Vec::new();
-            while let Some(request) = read_request(stream, &mut unread, connection) {
-                let bytes = answer(&request);
-                if bytes.is_empty() || stream.write_all(&bytes).is_err() {
-                    break;
-                }
-                let _ = stream.flush();
-            }
+            answer_each(stream, connection, |request| answer(&request));
         })
     }
 
@@ -216,5 +209,3 @@ impl Secure {
         })
     }
 }
-
-pub const NO_CONTENT: &[u8] = b"HTTP/1.1 204 No Content\r\n\r\n";

@@ -4,13 +4,14 @@
 //! of `NAME.txt` beside it.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::process::{Command, Output};
+
+use rustix::process::Signal;
 
 use crate::authority::Authority;
+use crate::process::Program;
+use crate::support::{Client, Endpoint};
 
 fn folder(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/config").join(name)
@@ -215,25 +216,11 @@ fn flags_win_and_a_start_reports_the_same_faults() {
     assert_eq!(output.stdout, b"b.yml is good: it writes to http://b:1\n");
 }
 
-/// Answers the next request, with a body of 3 bytes, with 204 and returns its head.
-fn next_head(listener: &TcpListener) -> String {
-    let (mut stream, _) = listener.accept().expect("a connection");
-    stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a live socket");
-    let mut text = Vec::new();
-    while !text.ends_with(b"\r\n\r\nabc") {
-        let mut byte = [0];
-        stream.read_exact(&mut byte).expect("the rest of the request");
-        text.push(byte[0]);
-    }
-    stream.write_all(b"HTTP/1.1 204 No Content\r\nContent-Length: 0\r\n\r\n").expect("it reads");
-    String::from_utf8(text).expect("it is text")
-}
-
 #[test]
 fn an_endpoint_of_the_file_gets_what_the_file_says() {
     let folder = scratch("check-serve");
-    let storage = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let at = storage.local_addr().expect("a bound socket");
+    let storage = Endpoint::storage();
+    let at = storage.address;
     fs::write(folder.join("token"), " geheim\n").expect("a new file");
     let text = format!(
         "listen: 127.0.0.1:0\ncores: 1\nremote_write:\n  - url: http://{at}/api/v1/push?k=v\n    \
@@ -241,27 +228,19 @@ fn an_endpoint_of_the_file_gets_what_the_file_says() {
          authorization: {{type: Token, credentials_file: token}}\n"
     );
     fs::write(folder.join("a.yml"), text).expect("a new file");
-    let mut child = Command::new(env!("CARGO_BIN_EXE_highlander"))
-        .current_dir(&folder)
-        .args(["--config", "a.yml", "--log-level", "debug"])
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("it was built");
-    let mut log = BufReader::new(child.stderr.take().expect("it is piped"));
-    let mut message = String::new();
-    log.read_line(&mut message).expect("a first line");
-    let address = message.trim_end().rsplit("binding address: ").next().expect("a last part");
-    let mut source = TcpStream::connect(address).expect("it listens");
-    source
-        .write_all(
-            b"POST /api/v1/write?highlander_weight=1&a HTTP/1.1\r\nHost: a\r\n\
-              x-scope-orgid: theirs\r\nAuthorization: Basic eA==\r\nContent-Length: 3\r\n\r\nabc",
-        )
-        .expect("it reads");
-    let head = next_head(&storage);
-    child.kill().expect("it runs");
-    let _ = child.wait();
-    log.read_to_string(&mut message).expect("the log is text");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_highlander"));
+    command.current_dir(&folder).args(["--config", "a.yml", "--log-level", "debug"]);
+    let program = Program::run(&mut command);
+    let first = program.line_with("binding address: ");
+    let address = first.rsplit(' ').next().and_then(|it| it.parse().ok()).expect("an address");
+    let answer = Client::connect(address).ask(
+        b"POST /api/v1/write?highlander_weight=1&a HTTP/1.1\r\nHost: a\r\n\
+          x-scope-orgid: theirs\r\nAuthorization: Basic eA==\r\nContent-Length: 3\r\n\r\nabc",
+    );
+    let got = storage.got().remove(0);
+    assert_eq!((answer.status, &got.body[..]), (204, &b"abc"[..]));
+    program.signal(Signal::KILL);
+    let (head, message) = (got.head, first + &String::from_iter(program.lines.iter()));
     assert!(head.starts_with("POST /api/v1/push?k=v&a HTTP/1.1\r\n"), "{head}");
     for line in ["Authorization: Token geheim", "X-Scope-OrgID: ours", "X-Key: geheim"] {
         assert!(head.contains(&format!("\r\n{line}\r\n")), "{line} in {head}");

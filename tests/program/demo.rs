@@ -5,6 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use crate::guard::Guard;
 use crate::support::{Client, until};
 
 #[test]
@@ -12,7 +13,7 @@ use crate::support::{Client, until};
 fn the_served_demo_shows_on_its_page_what_its_commands_break() {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", env!("CARGO_BIN_EXE_highlander"), "demo", "--serve"]);
-    let mut demo = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut demo = Guard::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
     let mut lines = BufReader::new(demo.stdout.take().expect("it is piped")).lines();
     let page = lines.find_map(|it| {
         it.ok()?.strip_prefix("The page is at http://")?.trim_end_matches('/').parse().ok()

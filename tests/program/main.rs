@@ -18,8 +18,14 @@ mod dependencies;
 mod dice;
 mod dist;
 mod drain;
+#[path = "../support/endpoint.rs"]
+mod endpoint;
 mod etcd;
+#[path = "../support/guard.rs"]
+mod guard;
 mod links;
+#[path = "../support/listener.rs"]
+mod listener;
 mod package;
 mod process;
 #[expect(dead_code, reason = "what other tests use of it")]

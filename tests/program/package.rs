@@ -7,13 +7,18 @@
 
 use std::env;
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::process::{Command, Output};
+use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+
+use crate::guard::Guard;
+use crate::support::{Endpoint, NO_CONTENT};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Set in the process that runs in the namespaces.
@@ -154,13 +159,14 @@ impl System {
 }
 
 fn within(system: &System) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let storage = listener.local_addr().expect("a bound socket");
     let (sender, bodies) = channel();
-    thread::spawn(move || store(&listener, &sender));
+    let storage = Endpoint::start(move |got| {
+        let _ = sender.send(got.body.clone());
+        NO_CONTENT.to_vec()
+    });
 
     install(system);
-    let edited = format!("  - url: http://{storage}/api/v1/push\n");
+    let edited = format!("  - url: http://{}/api/v1/push\n", storage.address);
     let written = fs::read_to_string(system.path(CONFIG)).expect("it is installed");
     let edited = written.replace("  - url: http://localhost:8428/api/v1/write\n", &edited);
     assert_ne!(edited, written);
@@ -234,19 +240,17 @@ fn serve(system: &System, bodies: &Receiver<Vec<u8>>) {
     let unit = fs::read_to_string(system.path(UNIT)).expect("it is installed");
     let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart="));
     let line = format!("umask 0077; exec {}", line.expect("it starts something"));
-    let mut service = Service(
+    let mut service = Guard::spawn(
         system
             .command(&["setpriv", "--reuid=highlander", "--regid=highlander", "--clear-groups"])
             .args(["--inh-caps=-all", "--bounding-set=-all", "--no-new-privs", "--reset-env"])
-            .args(["sh", "-c", &line])
-            .spawn()
-            .expect("chroot is there"),
+            .args(["sh", "-c", &line]),
     );
     let start = Instant::now();
     while !ask("127.0.0.1:9092", b"GET /-/ready HTTP/1.1\r\nHost: a\r\n\r\n")
         .starts_with("HTTP/1.1 200 ")
     {
-        assert!(service.0.try_wait().expect("a child").is_none(), "it has ended");
+        assert!(service.status().is_none(), "it has ended");
         assert!(start.elapsed() < PATIENCE, "it is not ready");
         thread::sleep(Duration::from_millis(20));
     }
@@ -263,16 +267,8 @@ fn serve(system: &System, bodies: &Receiver<Vec<u8>>) {
         thread::sleep(Duration::from_millis(20));
     }
     assert_eq!(system.rights(&promoted), "highlander highlander 600");
-    run("kill", &["-s", "TERM", &service.0.id().to_string()]);
-    let start = Instant::now();
-    let ended = loop {
-        match service.0.try_wait().expect("a child") {
-            Some(ended) => break ended,
-            None => assert!(start.elapsed() < PATIENCE, "it does not end"),
-        }
-        thread::sleep(Duration::from_millis(20));
-    };
-    assert_eq!(ended.code(), Some(0));
+    service.signal(Signal::TERM);
+    assert_eq!(service.await_end(PATIENCE).expect("it ends").code(), Some(0));
 }
 
 /// `remove` keeps the administrator's files, and `purge` leaves nothing.
@@ -293,16 +289,6 @@ fn remove(system: &System, edited: &str) {
     assert!(!known.expect("chroot is there").status.success(), "dpkg still knows it");
 }
 
-/// The process ends with the test.
-struct Service(Child);
-
-impl Drop for Service {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Sends a request and returns the beginning of the answer, empty while nothing listens.
 fn ask(address: &str, request: &[u8]) -> String {
     let Ok(mut stream) = TcpStream::connect(address) else { return String::new() };
@@ -310,39 +296,4 @@ fn ask(address: &str, request: &[u8]) -> String {
     let mut answer = [0; 4096];
     let length = stream.write_all(request).and_then(|()| stream.read(&mut answer));
     String::from_utf8_lossy(&answer[..length.unwrap_or(0)]).into_owned()
-}
-
-/// An endpoint that accepts everything, one connection after the other.
-fn store(listener: &TcpListener, bodies: &Sender<Vec<u8>>) {
-    for stream in listener.incoming() {
-        let Ok(mut stream) = stream else { return };
-        let bodies = bodies.clone();
-        thread::spawn(move || {
-            let mut reader = BufReader::new(stream.try_clone().expect("a live socket"));
-            loop {
-                let mut length = 0;
-                loop {
-                    let mut line = String::new();
-                    if reader.read_line(&mut line).unwrap_or(0) == 0 {
-                        return;
-                    }
-                    let line = line.trim_end().to_ascii_lowercase();
-                    if let Some(value) = line.strip_prefix("content-length:") {
-                        length = value.trim().parse().unwrap_or(0);
-                    }
-                    if line.is_empty() {
-                        break;
-                    }
-                }
-                let mut body = vec![0; length];
-                if reader.read_exact(&mut body).is_err() {
-                    return;
-                }
-                let _ = bodies.send(body);
-                if stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").is_err() {
-                    return;
-                }
-            }
-        });
-    }
 }

@@ -2,23 +2,24 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use highlander::tls::crypto_provider;
 use highlander::wire::remote_write::protocol::Protocol;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
+use crate::guard::Guard;
 use crate::proxy::handover::{now_ms, write};
-use crate::support::{Folder, make_fifo, temp_file, until, unused_address};
+use crate::support::{Endpoint, Folder, make_fifo, temp_file, until, unused_address};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The process ends with the test.
 pub struct Program {
-    child: Child,
+    child: Guard,
     /// The log.
     pub lines: Receiver<String>,
 }
@@ -42,7 +43,7 @@ impl Program {
     }
 
     pub fn run(command: &mut Command) -> Program {
-        let mut child = command.stderr(Stdio::piped()).spawn().expect("the command is there");
+        let mut child = Guard::spawn(command.stderr(Stdio::piped()));
         let stderr = child.stderr.take().expect("it is piped");
         let (sender, lines) = channel();
         std::thread::spawn(move || {
@@ -72,18 +73,11 @@ impl Program {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it is our child");
+        self.child.signal(signal);
     }
 
     pub fn exit_code(&mut self) -> Option<i32> {
-        let start = Instant::now();
-        loop {
-            match self.child.try_wait().expect("it is our child") {
-                Some(status) => return status.code(),
-                None => assert!(start.elapsed() < PATIENCE, "it does not end"),
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        self.child.await_end(PATIENCE).expect("it ends").code()
     }
 
     fn memory_mib(&self) -> u64 {
@@ -92,13 +86,6 @@ impl Program {
         let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("a size");
         let kib: u64 = line.split_whitespace().nth(1).expect("a number").parse().expect("digits");
         kib / 1024
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -111,20 +98,7 @@ fn stderr(output: &Output) -> String {
 }
 
 fn storage() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("a bound socket");
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            std::thread::spawn(move || {
-                let mut bytes = [0; 64 * 1024];
-                // The requests of these tests come in one piece.
-                while stream.read(&mut bytes).is_ok_and(|bytes| bytes > 0) {
-                    let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
-                }
-            });
-        }
-    });
-    address
+    Endpoint::storage().address
 }
 
 fn push(stream: &mut TcpStream, query: &str) -> String {
@@ -282,16 +256,12 @@ fn the_log_begins_and_goes_on_as_the_originals() {
 
 #[test]
 fn a_log_in_json_is_json() {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_highlander"))
-        .args(["-l", "127.0.0.1:0", "--log-format", "json"])
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the binary was built");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_highlander"));
+    command.args(["-l", "127.0.0.1:0", "--log-format", "json"]).stderr(Stdio::piped());
+    let mut child = Guard::spawn(&mut command);
     let mut line = String::new();
     let stderr = child.stderr.take().expect("it is piped");
     BufReader::new(stderr).read_line(&mut line).expect("a line");
-    let _ = child.kill();
-    let _ = child.wait();
     assert!(line.starts_with("{\"ts\":\"") && line.ends_with("\"}\n"), "{line}");
     assert!(line.contains("\"level\":\"info\",\"msg\":\"binding address: 127.0.0.1:"), "{line}");
 }
@@ -322,14 +292,11 @@ fn an_endpoint_without_a_trusted_certificate_is_logged_once() {
         .with_no_client_auth()
         .with_single_cert(vec![shown.cert.der().clone()], key.try_into().expect("a key"));
     let config = Arc::new(config.expect("they belong together"));
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let remote = format!("https://{}", listener.local_addr().expect("a bound socket"));
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let mut tls = rustls::ServerConnection::new(config.clone()).expect("it is good");
-            let _ = tls.complete_io(&mut stream);
-        }
+    let endpoint = Endpoint::raw(move |mut stream, _| {
+        let mut tls = rustls::ServerConnection::new(config.clone()).expect("it is good");
+        let _ = tls.complete_io(&mut stream);
     });
+    let remote = format!("https://{}", endpoint.address);
     let ca_file = ca_file.to_str().expect("a path of ASCII");
     let args = ["--remote-ca-file", ca_file, "--cores", "1"];
     let (mut program, address) = Program::start(&remote, &args);
@@ -370,7 +337,7 @@ fn a_signal_ends_it_with_0_and_a_second_one_at_once() {
     while TcpStream::connect(address).is_ok() {
         assert!(start.elapsed() < PATIENCE, "it still listens");
     }
-    assert!(program.child.try_wait().expect("it is our child").is_none(), "it waits");
+    assert!(program.child.status().is_none(), "it waits");
     program.signal(Signal::TERM);
     assert_eq!(program.exit_code(), Some(130));
 }
@@ -456,22 +423,10 @@ fn a_pause_of_our_own_is_not_a_silence_of_the_sources() {
 #[test]
 fn silent_connections_do_not_use_up_the_descriptors() {
     // The limit has room for the program's own descriptors and some 30 connections.
-    let mut child = Command::new("sh")
-        .args(["-c", "ulimit -n 128; exec \"$0\" -l 127.0.0.1:0 -r \"$1\""])
-        .args([env!("CARGO_BIN_EXE_highlander"), &format!("http://{}", storage())])
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("there is a shell");
-    let mut stderr = BufReader::new(child.stderr.take().expect("it is piped"));
-    let mut line = || {
-        let mut line = String::new();
-        assert!(stderr.read_line(&mut line).expect("a line") > 0, "the program has ended");
-        line
-    };
-    let first = line();
-    let address = first.trim_end().rsplit("binding address: ").next().expect("a last part");
-    let address: SocketAddr = address.parse().expect("the first line tells the address");
-    while !line().contains("max connections lowered") {}
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "ulimit -n 128; exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_highlander")]);
+    let (program, address) = Program::start_by(shell, &format!("http://{}", storage()), &[]);
+    program.line_with("max connections lowered");
     let silent: Vec<TcpStream> =
         (0..100).map(|_| TcpStream::connect(address).expect("it listens")).collect();
     let mut refused = TcpStream::connect(address).expect("it listens");
@@ -485,8 +440,6 @@ fn silent_connections_do_not_use_up_the_descriptors() {
         }
         assert!(start.elapsed() < PATIENCE, "there is no room again");
     }
-    let _ = child.kill();
-    let _ = child.wait();
 }
 
 #[test]

@@ -5,7 +5,6 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use highlander::cli::Cli;
@@ -19,6 +18,8 @@ use highlander::wire::remote_write::points::Counts;
 use highlander::wire::remote_write::protocol::Protocol;
 use rustix::fs::{CWD, Mode, mkfifoat};
 
+use crate::endpoint::content_length;
+pub use crate::endpoint::{Endpoint, Got, NO_CONTENT, answer_each, read_request};
 use crate::program::{LOCAL, free_port};
 
 /// Longer than any deliberate wait of a test; shorter than a person waits for a test.
@@ -227,15 +228,12 @@ impl<S: Read + Write> Client<S> {
         let head: Vec<u8> = self.unread.drain(..head_bytes).collect();
         let head = String::from_utf8(head).expect("heads in tests are text");
         let status: u16 = head[9..12].parse().expect("a status");
-        let lower = head.to_lowercase();
-        let length =
-            lower.split("content-length: ").nth(1).and_then(|rest| rest.split("\r\n").next());
         let body = if method == "HEAD" || status == 204 || status == 304 || status < 200 {
             Vec::new()
-        } else if lower.contains("transfer-encoding: chunked") {
+        } else if head.to_lowercase().contains("transfer-encoding: chunked") {
             self.chunks()
-        } else if let Some(length) = length {
-            self.exactly(length.parse().expect("a length"))
+        } else if let Some(length) = content_length(&head) {
+            self.exactly(length)
         } else {
             while self.fill() > 0 {}
             std::mem::take(&mut self.unread)
@@ -320,39 +318,7 @@ pub fn remote_write(source: &str, weight: u64, message: &str, body: &[u8]) -> Ve
     [head.as_bytes(), body].concat()
 }
 
-/// A request as the endpoint got it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Got {
-    pub head: String,
-    pub body: Vec<u8>,
-    /// The number of the endpoint's connection.
-    pub connection: usize,
-}
-
-/// A simulated endpoint, with a function for each of its connections.
-pub struct Endpoint {
-    pub address: SocketAddr,
-    got: Arc<Mutex<Vec<Got>>>,
-}
-
 impl Endpoint {
-    /// Answers each request with the result of `answer`; an empty answer closes instead.
-    pub fn start(answer: impl Fn(&Got) -> Vec<u8> + Send + Sync + 'static) -> Endpoint {
-        let got: Arc<Mutex<Vec<Got>>> = Arc::default();
-        let record = got.clone();
-        let answer = Arc::new(answer);
-        Endpoint::play(got, move |mut stream, connection| {
-            let mut unread = Vec::new();
-            while let Some(request) = read_request(&mut stream, &mut unread, connection) {
-                record.lock().expect("no test panics in here").push(request.clone());
-                let bytes = answer(&request);
-                if bytes.is_empty() || stream.write_all(&bytes).is_err() {
-                    return;
-                }
-            }
-        })
-    }
-
     /// Takes everything, in both versions.
     pub fn storage() -> Endpoint {
         Endpoint::start(taken)
@@ -360,39 +326,14 @@ impl Endpoint {
 
     /// A port at which nothing listens.
     pub fn nowhere() -> Endpoint {
-        Endpoint { address: unused_address(), got: Arc::default() }
-    }
-
-    /// Gives each connection to `part`, with its number.
-    pub fn raw(part: impl Fn(TcpStream, usize) + Send + Sync + 'static) -> Endpoint {
-        Endpoint::play(Arc::default(), part)
-    }
-
-    fn play(
-        got: Arc<Mutex<Vec<Got>>>,
-        part: impl Fn(TcpStream, usize) + Send + Sync + 'static,
-    ) -> Endpoint {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = listener.local_addr().expect("a bound socket");
-        let part = Arc::new(part);
-        std::thread::spawn(move || {
-            for (connection, stream) in listener.incoming().flatten().enumerate() {
-                let part = part.clone();
-                std::thread::spawn(move || part(stream, connection));
-            }
-        });
-        Endpoint { address, got }
-    }
-
-    pub fn got(&self) -> Vec<Got> {
-        self.got.lock().expect("no test panics in here").clone()
+        Endpoint::at(unused_address())
     }
 }
 
 /// A storage's 204, which counts the points of a request in version 2.
 pub fn taken(got: &Got) -> Vec<u8> {
     if !got.head.contains("io.prometheus.write.v2.Request") {
-        return b"HTTP/1.1 204 No Content\r\n\r\n".to_vec();
+        return NO_CONTENT.to_vec();
     }
     let counts = Counts::of_block(Protocol::V2, &got.body, 8 << 20, &mut Decoder::default());
     let samples = counts.unwrap_or_default().samples;
@@ -400,40 +341,6 @@ pub fn taken(got: &Got) -> Vec<u8> {
         "HTTP/1.1 204 No Content\r\nX-Prometheus-Remote-Write-Samples-Written: {samples}\r\n\r\n"
     )
     .into_bytes()
-}
-
-/// Reads one request with a Content-Length, `None` at the end of the connection.
-pub fn read_request(
-    stream: &mut impl Read,
-    unread: &mut Vec<u8>,
-    connection: usize,
-) -> Option<Got> {
-    let mut fill = |unread: &mut Vec<u8>| {
-        let mut piece = [0; 64 * 1024];
-        let bytes = stream.read(&mut piece).unwrap_or(0);
-        unread.extend_from_slice(&piece[..bytes]);
-        bytes > 0
-    };
-    let head_bytes = loop {
-        match find(unread, b"\r\n\r\n") {
-            Some(at) => break at + 4,
-            None if fill(unread) => {}
-            None => return None,
-        }
-    };
-    let head = String::from_utf8_lossy(&unread[..head_bytes]).into_owned();
-    assert!(!head.to_lowercase().contains("transfer-encoding"), "bodies come with a length");
-    let lower = head.to_lowercase();
-    let length = lower.split("content-length:").nth(1).and_then(|rest| rest.split("\r\n").next());
-    let length: usize = length.map_or(0, |length| length.trim().parse().expect("a length"));
-    while unread.len() < head_bytes + length {
-        if !fill(unread) {
-            return None;
-        }
-    }
-    let body = unread[head_bytes..head_bytes + length].to_vec();
-    unread.drain(..head_bytes + length);
-    Some(Got { head, body, connection })
 }
 
 /// Polls until `is_so` returns true; `what` names the condition in a failure.

@@ -3,16 +3,12 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::listener::Listener;
-use crate::program::{LOCAL, free_port};
+use crate::endpoint::Endpoint;
+use crate::program::free_port;
 use crate::prometheus::{Batches, Prometheus, Setup};
 use crate::proxy::{Place, Proxy};
 use crate::stage::{SERIES, Stage, watch_or};
@@ -130,29 +126,6 @@ fn queue_of(dir: &Path, port: u16) -> PathBuf {
     dir.join(format!("queue-{port}"))
 }
 
-/// An endpoint that rejects every request, and counts them.
-fn unwilling(asked: Arc<AtomicUsize>) -> Listener {
-    Listener::open(LOCAL, move |stream| reject_all(stream, &asked))
-}
-
-fn reject_all(mut stream: TcpStream, asked: &AtomicUsize) -> io::Result<()> {
-    const ANSWER: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Length: 14\r\n\r\nno such tenant";
-    let mut reader = BufReader::new(stream.try_clone()?);
-    let (mut line, mut length) = (String::new(), 0);
-    while reader.read_line(&mut line)? > 0 {
-        if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
-            length = value.trim().parse().map_err(io::Error::other)?;
-        }
-        if line == "\r\n" {
-            io::copy(&mut reader.by_ref().take(length), &mut io::sink())?;
-            asked.fetch_add(1, Ordering::Relaxed);
-            stream.write_all(ANSWER)?;
-        }
-        line.clear();
-    }
-    Ok(())
-}
-
 #[test]
 fn a_storage_that_is_down_costs_the_other_nothing_and_gets_all_of_it_when_it_is_back() {
     let mut both = TwoStorages::start("endpoint-down", Queues::synced("200ms"));
@@ -179,14 +152,14 @@ fn after_kills_of_the_proxy_everything_acknowledged_is_at_both_storages() {
 
 #[test]
 fn a_storage_that_hangs_and_one_that_rejects_everything_cost_the_other_nothing() {
-    let asked = Arc::<AtomicUsize>::default();
-    let listener = unwilling(Arc::clone(&asked));
-    let third = Some(listener.address().port());
+    const REJECTED: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Length: 14\r\n\r\nno such tenant";
+    let unwilling = Endpoint::start(|_| REJECTED.to_vec());
+    let third = Some(unwilling.address.port());
     let both = TwoStorages::start("endpoint-hangs", Queues { third, ..Queues::synced("200ms") });
     both.stage.storage.freeze();
     thread::sleep(watch_or(Duration::from_secs(20)));
     both.victoria.await_fresh();
-    let (rejected, log) = (asked.load(Ordering::Relaxed), both.stage.proxy.log());
+    let (rejected, log) = (unwilling.got().len(), both.stage.proxy.log());
     let log_lines = log.lines().filter(|line| line.contains("400: no such tenant")).count();
     both.stage
         .note(&format_args!("{rejected} requests were rejected, and {log_lines} lines say so"));

@@ -29,8 +29,13 @@ mod comeback;
 #[expect(dead_code, reason = "the simulations use the rest")]
 #[path = "../simulations/dice.rs"]
 mod dice;
+#[expect(dead_code, reason = "the tests of the whole program use the rest")]
+#[path = "../support/endpoint.rs"]
+mod endpoint;
 mod endpoints;
 mod failover;
+#[path = "../support/guard.rs"]
+mod guard;
 mod http;
 mod incidents;
 mod ingress;

@@ -11,12 +11,14 @@ use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{self, UnixDatagram};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
+
+use crate::guard::Guard;
 
 /// The longest time until a program answers: they start in under a second, but the machine may be
 /// busy with compilers and other tests. Only a test that fails waits so long.
@@ -33,7 +35,7 @@ const TAIL_LINES: usize = 20;
 pub struct Program {
     name: String,
     log: PathBuf,
-    child: Child,
+    child: Guard,
 }
 
 impl Program {
@@ -47,7 +49,8 @@ impl Program {
         let log = dir.join(format!("{name}.log"));
         let out = File::options().create(true).append(true).open(&log).expect("a log file");
         let err = out.try_clone().expect("a second handle of the log file");
-        let child = Command::new("setpriv")
+        let mut command = Command::new("setpriv");
+        command
             .args(["--pdeathsig", "KILL", "--"])
             .arg(binary)
             .args(args)
@@ -55,17 +58,15 @@ impl Program {
             .env("STATE_DIRECTORY", dir)
             .stdin(Stdio::null())
             .stdout(out)
-            .stderr(err)
-            .spawn()
-            .expect("setpriv, of Debian's essential util-linux");
-        Program { name: name.to_owned(), log, child }
+            .stderr(err);
+        Program { name: name.to_owned(), log, child: Guard::spawn(&mut command) }
     }
 
     /// Waits until `ready` holds; a program that ends or stays silent fails the test.
     pub fn await_ready(&mut self, mut ready: impl FnMut() -> bool) {
         let deadline = Instant::now() + START_MAX;
         while !ready() {
-            if let Some(status) = self.child.try_wait().expect("our own child") {
+            if let Some(status) = self.child.status() {
                 panic!("{} ended at its start: {status}", self.name);
             }
             assert!(Instant::now() < deadline, "{} does not get ready", self.name);
@@ -87,7 +88,7 @@ impl Program {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("our own child");
+        self.child.signal(signal);
     }
 
     /// Kills the program and waits for its end.
@@ -100,22 +101,13 @@ impl Program {
     /// `wait_max`.
     pub fn stop(&mut self, wait_max: Duration) -> ExitStatus {
         self.signal(Signal::TERM);
-        let deadline = Instant::now() + wait_max;
-        loop {
-            if let Some(status) = self.child.try_wait().expect("our own child") {
-                return status;
-            }
-            assert!(Instant::now() < deadline, "{} does not end after SIGTERM", self.name);
-            thread::sleep(Duration::from_millis(10));
-        }
+        let status = self.child.await_end(wait_max);
+        status.unwrap_or_else(|| panic!("{} does not end after SIGTERM", self.name))
     }
 }
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // The program may have ended already; a failure here changes nothing.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
         if thread::panicking() {
             let log = self.log();
             let lines: Vec<&str> = log.lines().collect();

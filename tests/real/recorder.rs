@@ -4,10 +4,11 @@
 //! arrival and the stale markers, which no query returns. It shares no code with the proxy.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::endpoint::{Got, read_request};
 use crate::listener::Listener;
 use crate::program::LOCAL;
 use crate::target::now_ms;
@@ -95,10 +96,9 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 }
 
 /// Each connection has one of its own behind it, so the proxy sees a replica's connections end.
-fn serve(from: TcpStream, to: SocketAddr, state: &Mutex<State>) -> io::Result<()> {
-    let (mut from, mut to) = (BufReader::new(from), BufReader::new(TcpStream::connect(to)?));
-    loop {
-        let (head, body) = read_message(&mut from)?;
+fn serve(mut from: TcpStream, to: SocketAddr, state: &Mutex<State>) -> io::Result<()> {
+    let (mut to, mut unread) = (TcpStream::connect(to)?, Vec::new());
+    while let Some(Got { head, body, .. }) = read_request(&mut from, &mut unread, 0) {
         let samples = samples_of(&body);
         let gate = lock(state).gate;
         let is_closed = |(_, it): &(Labels, Recorded)| it.replica.map(Gate::ClosedTo) == Some(gate);
@@ -110,8 +110,10 @@ fn serve(from: TcpStream, to: SocketAddr, state: &Mutex<State>) -> io::Result<()
             Gate::Throttled => own("429 Too Many Requests"),
             Gate::Rejecting => own("400 Bad Request"),
             Gate::Open | Gate::ClosedTo(_) => {
-                to.get_mut().write_all(&[head.as_bytes(), &body].concat())?;
-                read_message(&mut to)?
+                to.write_all(&[head.as_bytes(), &body].concat())?;
+                // An answer is framed as a request is.
+                let Some(answer) = read_request(&mut to, &mut Vec::new(), 0) else { break };
+                (answer.head, answer.body)
             }
         };
         let status = head.split(' ').nth(1).and_then(|it| it.parse().ok()).expect("a status");
@@ -121,26 +123,9 @@ fn serve(from: TcpStream, to: SocketAddr, state: &Mutex<State>) -> io::Result<()
             state.record.entry(labels).or_default().push(sample);
         }
         drop(state);
-        from.get_mut().write_all(&[head.as_bytes(), &body].concat())?;
+        from.write_all(&[head.as_bytes(), &body].concat())?;
     }
-}
-
-/// Reads the head and the body of a request or an answer. A chunked one ends the connection.
-pub fn read_message(stream: &mut BufReader<TcpStream>) -> io::Result<(String, Vec<u8>)> {
-    let mut head = String::new();
-    while !head.ends_with("\r\n\r\n") {
-        if stream.read_line(&mut head)? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-    }
-    let lower = head.to_ascii_lowercase();
-    if lower.contains("\ntransfer-encoding:") {
-        return Err(io::ErrorKind::Unsupported.into());
-    }
-    let length = lower.lines().find_map(|line| line.strip_prefix("content-length:"));
-    let mut body = vec![0; length.map_or(0, |it| it.trim().parse().expect("a length"))];
-    stream.read_exact(&mut body)?;
-    Ok((head, body))
+    Ok(())
 }
 
 pub fn samples_of(body: &[u8]) -> Vec<(Labels, Recorded)> {

@@ -2,7 +2,6 @@
 //! of rules, and without rules to proxies whose endpoints have those lists.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,11 +9,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::dice::Dice;
-use crate::listener::Listener;
+use crate::endpoint::Endpoint;
 use crate::program::{free_port, fresh_dir};
 use crate::prometheus::Prometheus;
 use crate::proxy::{Place, Proxy};
-use crate::recorder::{Labels, read_message, samples_of};
+use crate::recorder::{Labels, samples_of};
 use crate::wait::{arrived, await_that};
 
 const LISTS: u64 = 320;
@@ -98,7 +97,7 @@ fn seeded_lists_of_rules_give_the_same_series_as_in_prometheus() {
         )
     });
     let storage = storage(stored.clone());
-    let entry = |way: &str, seed: u64| json!({ "url": format!("http://{}/{way}/{seed}", storage.address()), "write_relabel_configs": rules(seed) });
+    let entry = |way: &str, seed: u64| json!({ "url": format!("http://{}/{way}/{seed}", storage.address), "write_relabel_configs": rules(seed) });
 
     let mut entries = Vec::from_iter((0..LISTS).map(|seed| entry("direct", seed)));
     let mut proxies = Vec::new();
@@ -132,7 +131,7 @@ fn seeded_lists_of_rules_give_the_same_series_as_in_prometheus() {
         it["queue_config"] =
             json!({ "capacity": 100, "max_samples_per_send": 100, "max_shards": 1 })
     });
-    let job = json!({ "job_name": "a", "scrape_interval": "5s", "static_configs": [{ "targets": [target.address().to_string()] }] });
+    let job = json!({ "job_name": "a", "scrape_interval": "5s", "static_configs": [{ "targets": [target.address.to_string()] }] });
     let _prometheus = Prometheus::start_with(
         &dir,
         "oracle",
@@ -209,7 +208,7 @@ fn rule(dice: &mut Dice) -> Value {
 }
 
 /// Starts a storage that takes only 1.0, so a proxy converts 2.0 after its rules.
-fn storage(stored: Arc<Mutex<Stored>>) -> Listener {
+fn storage(stored: Arc<Mutex<Stored>>) -> Endpoint {
     serve(move |head, body| {
         if head.contains("write.v2") {
             return "415 No\r\nContent-Length: 0\r\n\r\n".into();
@@ -227,12 +226,6 @@ fn storage(stored: Arc<Mutex<Stored>>) -> Listener {
     })
 }
 
-fn serve(answer: impl Fn(&str, &[u8]) -> String + Send + Sync + 'static) -> Listener {
-    Listener::open(Ipv4Addr::LOCALHOST.into(), move |stream| {
-        let mut stream = BufReader::new(stream);
-        loop {
-            let (head, body) = read_message(&mut stream)?;
-            stream.get_mut().write_all(format!("HTTP/1.1 {}", answer(&head, &body)).as_bytes())?;
-        }
-    })
+fn serve(answer: impl Fn(&str, &[u8]) -> String + Send + Sync + 'static) -> Endpoint {
+    Endpoint::start(move |got| format!("HTTP/1.1 {}", answer(&got.head, &got.body)).into_bytes())
 }

@@ -5,10 +5,11 @@
 
 use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io::{self, BufRead, BufReader, Write as _};
+use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, OnceLock};
 
+use crate::endpoint::answer_each;
 use crate::listener::Listener;
 use crate::program::LOCAL;
 use crate::prometheus::SCRAPE_MS;
@@ -146,16 +147,9 @@ fn serve(stream: TcpStream, jobs: &[Job], began_ms: &OnceLock<i64>) -> io::Resul
 }
 
 /// Answers each scrape with the page of its path, or with 503 if there is none.
-pub fn serve_pages(stream: TcpStream, page: impl Fn(&str) -> Option<String>) -> io::Result<()> {
-    let mut stream = BufReader::new(stream);
-    loop {
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            if stream.read_line(&mut head)? == 0 {
-                return Ok(());
-            }
-        }
-        let (status, body) = match page(head.split(' ').nth(1).expect("a path")) {
+pub fn serve_pages(mut stream: TcpStream, page: impl Fn(&str) -> Option<String>) -> io::Result<()> {
+    answer_each(&mut stream, 0, |got| {
+        let (status, body) = match page(got.head.split(' ').nth(1).expect("a path")) {
             Some(page) => ("200 OK", page),
             None => ("503 Service Unavailable", String::new()),
         };
@@ -164,8 +158,9 @@ pub fn serve_pages(stream: TcpStream, page: impl Fn(&str) -> Option<String>) -> 
              Content-Length: {}\r\n\r\n{body}",
             body.len()
         );
-        stream.get_mut().write_all(answer.as_bytes())?;
-    }
+        answer.into_bytes()
+    });
+    Ok(())
 }
 
 /// All values are the clock, so a bucket from a later scrape is above the next one from an earlier.

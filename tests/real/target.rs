@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
+use crate::endpoint::answer_each;
 use crate::judge::Sample;
 use crate::listener::Listener;
 use crate::program::LOCAL;
@@ -83,26 +83,15 @@ impl Target {
 }
 
 impl Shared {
-    fn serve(&self, stream: TcpStream) -> std::io::Result<()> {
+    fn serve(&self, mut stream: TcpStream) -> std::io::Result<()> {
         stream.set_nodelay(true)?;
-        let mut reader = BufReader::new(stream);
-        loop {
-            let mut first = String::new();
-            if reader.read_line(&mut first)? == 0 {
-                return Ok(());
-            }
-            let mut line = String::new();
-            while reader.read_line(&mut line)? > 2 {
-                line.clear();
-            }
-            let answer = self.answer(&first);
-            reader.get_mut().write_all(answer.as_bytes())?;
-        }
+        answer_each(&mut stream, 0, |got| self.answer(&got.head).into_bytes());
+        Ok(())
     }
 
-    /// The answer to a request with this first line, e.g. `GET /replica/1?salt=3 HTTP/1.1`.
-    fn answer(&self, first: &str) -> String {
-        let replica = first
+    /// The answer to a request with this head, e.g. `GET /replica/1?salt=3 HTTP/1.1`.
+    fn answer(&self, head: &str) -> String {
+        let replica = head
             .strip_prefix("GET /replica/")
             .and_then(|rest| rest.split(['?', ' ']).next())
             .and_then(|number| number.parse::<u64>().ok());

@@ -1,6 +1,7 @@
 //! A listener in the test's own process, with a thread for each connection.
 
 use std::io;
+use std::mem::ManuallyDrop;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,18 +20,25 @@ impl Listener {
         ip: IpAddr,
         serve: impl Fn(TcpStream) -> io::Result<()> + Send + Sync + 'static,
     ) -> Listener {
-        let listener = TcpListener::bind((ip, 0)).expect("a free port");
+        let socket = TcpListener::bind((ip, 0)).expect("a free port");
+        Listener::on(socket, move |stream, _| serve(stream).unwrap_or(()))
+    }
+
+    /// Gives each connection of a bound socket to `serve`, with its number.
+    pub fn on(
+        listener: TcpListener,
+        serve: impl Fn(TcpStream, usize) + Send + Sync + 'static,
+    ) -> Listener {
         let address = listener.local_addr().expect("a bound socket");
         let stop = Arc::new(AtomicBool::new(false));
         let (stopped, serve) = (Arc::clone(&stop), Arc::new(serve));
         thread::spawn(move || {
-            for stream in listener.incoming() {
+            for (number, stream) in listener.incoming().flatten().enumerate() {
                 if stopped.load(Ordering::SeqCst) {
                     return;
                 }
                 let serve = Arc::clone(&serve);
-                let Ok(stream) = stream else { continue };
-                thread::spawn(move || serve(stream).unwrap_or(()));
+                thread::spawn(move || serve(stream, number));
             }
         });
         Listener { address, stop }
@@ -38,6 +46,11 @@ impl Listener {
 
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Serves until the test process ends, and returns the address.
+    pub fn keep_open(self) -> SocketAddr {
+        ManuallyDrop::new(self).address
     }
 }
 

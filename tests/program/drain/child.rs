@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
@@ -13,11 +13,12 @@ use highlander::runtime::log::Level;
 use highlander::runtime::metrics::Counter;
 
 use crate::drain::rig::{Plan, Rig, append};
+use crate::guard::Guard;
 use crate::support::PATIENCE;
 
 /// The process ends with the test.
 pub struct Process {
-    child: Child,
+    child: Guard,
     /// Lines of both outputs.
     pub lines: Receiver<String>,
 }
@@ -36,7 +37,8 @@ impl Process {
     pub fn start(task: &Task<'_>) -> Process {
         let from: Vec<String> = task.from.iter().map(u64::to_string).collect();
         let program = std::env::current_exe().expect("this one");
-        let mut child = Command::new(program)
+        let mut command = Command::new(program);
+        command
             .args(["drain::child::the_child", "--exact", "--ignored", "--nocapture"])
             .env("DRAIN_TASK", task.name)
             .env("DRAIN_DIR", task.dir)
@@ -44,9 +46,8 @@ impl Process {
             .env("DRAIN_IN_FLIGHT", task.in_flight.to_string())
             .env("DRAIN_FROM", from.join(","))
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("it is there");
+            .stderr(Stdio::piped());
+        let mut child = Guard::spawn(&mut command);
         let (sender, lines) = channel();
         let stdout = BufReader::new(child.stdout.take().expect("it is piped"));
         let stderr = BufReader::new(child.stderr.take().expect("it is piped"));
@@ -70,12 +71,6 @@ impl Process {
     pub fn end(mut self) -> Vec<String> {
         self.child.wait().expect("it is ours");
         self.lines.iter().collect()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
     }
 }
 

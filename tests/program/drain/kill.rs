@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use crate::drain::child::{Process, Task};
 use crate::drain::order::{assert_in_order, time_of};
 use crate::drain::rig::{Plan, Rig};
-use crate::drain::sink::{Came, Id, NO_CONTENT, Sink, answer};
-use crate::support::{Folder, PATIENCE};
+use crate::drain::sink::{Came, Id, Sink, answer};
+use crate::support::{Folder, NO_CONTENT, PATIENCE};
 
 const ROUNDS: u64 = 10;
 const SHARDS: usize = 4;

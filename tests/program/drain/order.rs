@@ -11,8 +11,8 @@ use highlander::base::time::Millis;
 use highlander::runtime::metrics::Counter;
 
 use crate::drain::rig::{Plan, Rig};
-use crate::drain::sink::{Id, NO_CONTENT, Sink, answer};
-use crate::support::{Folder, PATIENCE, read_request, until};
+use crate::drain::sink::{Id, Sink, answer};
+use crate::support::{Folder, NO_CONTENT, PATIENCE, read_request, until};
 
 /// A delay that differs with each request and attempt.
 pub fn time_of(id: Id, before: usize) -> Duration {

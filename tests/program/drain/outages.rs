@@ -14,8 +14,8 @@ use highlander::upstream::conn::EndpointId;
 
 use crate::authority::{Authority, Secure};
 use crate::drain::rig::{Plan, Rig, append, written};
-use crate::drain::sink::{Id, NO_CONTENT, Sink, answer, id_of};
-use crate::support::{Folder, PATIENCE, until, unused_address};
+use crate::drain::sink::{Id, Sink, answer, id_of};
+use crate::support::{Folder, NO_CONTENT, PATIENCE, until, unused_address};
 
 fn ids(range: std::ops::RangeInclusive<u64>) -> Vec<Id> {
     range.map(|number| (1, number)).collect()

@@ -1,17 +1,15 @@
 //! An endpoint that records all requests.
 
-use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::support::{Got, PATIENCE, read_request};
+use crate::listener::Listener;
+use crate::support::{Got, NO_CONTENT, PATIENCE, answer_each};
 
 /// A shard, and the number of its request.
 pub type Id = (u64, u64);
-
-pub const NO_CONTENT: &[u8] = b"HTTP/1.1 204 No Content\r\n\r\n";
 
 /// A counter that starts here records no requests.
 const KEEP_NOTHING: u64 = 1 << 60;
@@ -45,22 +43,11 @@ impl Sink {
     ) -> Sink {
         let address = listener.local_addr().expect("a bound socket");
         let sink = Sink { address, came: Arc::default(), total: Arc::default() };
-        let (inside, answer) = (sink.clone(), Arc::new(answer));
-        std::thread::spawn(move || {
-            for mut stream in listener.incoming().flatten() {
-                let (inside, answer) = (inside.clone(), answer.clone());
-                std::thread::spawn(move || {
-                    let mut unread = Vec::new();
-                    while let Some(got) = read_request(&mut stream, &mut unread, 0) {
-                        let id = id_of(&got);
-                        let bytes = answer(id, inside.note(got));
-                        if bytes.is_empty() || stream.write_all(&bytes).is_err() {
-                            return;
-                        }
-                    }
-                });
-            }
-        });
+        let inside = sink.clone();
+        let serve = move |mut stream, connection| {
+            answer_each(&mut stream, connection, |got| answer(id_of(&got), inside.note(got)));
+        };
+        Listener::on(listener, serve).keep_open();
         sink
     }
 

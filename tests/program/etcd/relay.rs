@@ -1,39 +1,39 @@
 //! A relay to an etcd that can be cut: connections hang then, as behind a dead network.
 
 use std::io;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use crate::listener::Listener;
+use crate::program::LOCAL;
+
 pub struct Relay {
-    host: String,
+    listener: Listener,
     cut: Arc<AtomicBool>,
 }
 
 impl Relay {
-    /// Passes connections on to `to`; its threads end with the test process.
+    /// Passes connections on to `to`, until it is dropped.
     pub fn start(to: &str) -> Relay {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let host = listener.local_addr().expect("it is bound").to_string();
         let cut = Arc::new(AtomicBool::new(false));
         let (to, is_cut) = (to.to_owned(), cut.clone());
-        thread::spawn(move || {
-            for near in listener.incoming().map_while(Result::ok) {
-                let Ok(far) = TcpStream::connect(&to) else { continue };
-                let pair = near.try_clone().and_then(|near| Ok((near, far.try_clone()?)));
-                let Ok((back_to, back_from)) = pair else { continue };
-                let is_cut = (is_cut.clone(), is_cut.clone());
-                thread::spawn(move || pass(near, far, &is_cut.0));
-                thread::spawn(move || pass(back_from, back_to, &is_cut.1));
-            }
+        let listener = Listener::open(LOCAL, move |near| {
+            let far = TcpStream::connect(&to)?;
+            let (back_to, back_from, is_cut) = (near.try_clone()?, far.try_clone()?, &*is_cut);
+            thread::scope(|scope| {
+                scope.spawn(|| pass(near, far, is_cut));
+                pass(back_from, back_to, is_cut);
+            });
+            Ok(())
         });
-        Relay { host, cut }
+        Relay { listener, cut }
     }
 
     pub fn host(&self) -> String {
-        self.host.clone()
+        self.listener.address().to_string()
     }
 
     /// From now on no byte gets through.

@@ -6,38 +6,27 @@
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
+use crate::guard::Guard;
 use crate::proxy::arrival::{bodies, connect_from};
 use crate::support::*;
 
-/// The process ends with the test.
-struct Balancer(Child);
-
-impl Drop for Balancer {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-impl Balancer {
-    /// Starts haproxy before `proxy`, with extra lines in the section of its servers, and options
-    /// after the server.
-    fn start(name: &str, proxy: SocketAddr, section: &str, server: &str) -> (Balancer, SocketAddr) {
-        let address = unused_address();
-        let config = format!(
-            "defaults\n  timeout connect 5s\n  timeout client 60s\n  timeout server 60s\n\
-             listen sources\n  bind {address}\n  {section}\n  server one {proxy} {server}\n"
-        );
-        let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("balancer-{name}.cfg"));
-        fs::write(&file, config).expect("a new file");
-        let mut command = Command::new("/usr/sbin/haproxy");
-        command.args(["-db", "-f"]).arg(file).stdout(Stdio::null()).stderr(Stdio::null());
-        let child = command.spawn().expect(".ci/install brings haproxy");
-        until("it listens", || TcpStream::connect(address).is_ok());
-        (Balancer(child), address)
-    }
+/// Starts haproxy before `proxy`, with extra lines in the section of its servers, and options
+/// after the server.
+fn haproxy(name: &str, proxy: SocketAddr, section: &str, server: &str) -> (Guard, SocketAddr) {
+    let address = unused_address();
+    let config = format!(
+        "defaults\n  timeout connect 5s\n  timeout client 60s\n  timeout server 60s\n\
+         listen sources\n  bind {address}\n  {section}\n  server one {proxy} {server}\n"
+    );
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("balancer-{name}.cfg"));
+    fs::write(&file, config).expect("a new file");
+    let mut command = Command::new("/usr/sbin/haproxy");
+    command.args(["-db", "-f"]).arg(file).stdout(Stdio::null()).stderr(Stdio::null());
+    let child = Guard::spawn(&mut command);
+    until("it listens", || TcpStream::connect(address).is_ok());
+    (child, address)
 }
 
 #[test]
@@ -56,7 +45,7 @@ fn behind_an_haproxy_two_clients_are_two_sources() {
             let proxy = Proxy::with(driver, endpoint.address, |cli| {
                 cli.trusted_proxies = vec!["127.0.0.1".into()];
             });
-            let (_balancer, address) = Balancer::start(name, proxy.address, section, server);
+            let (_balancer, address) = haproxy(name, proxy.address, section, server);
             let mut one = connect_from("127.0.0.3", address);
             let mut other = connect_from("127.0.0.4", address);
             for _ in 0..5 {
@@ -75,7 +64,7 @@ fn behind_an_haproxy_that_is_not_trusted_they_are_one() {
     let endpoint = Endpoint::storage();
     let proxy = Proxy::start("epoll", endpoint.address);
     let section = "mode http\n  option forwardfor";
-    let (_balancer, address) = Balancer::start("untrusted", proxy.address, section, "");
+    let (_balancer, address) = haproxy("untrusted", proxy.address, section, "");
     for ip in ["127.0.0.3", "127.0.0.4"] {
         assert_eq!(connect_from(ip, address).ask(&push(5, b"x")).status, 204);
     }
