@@ -13,9 +13,11 @@ use serde_json::{Value, json};
 use crate::admin::state::{AdminState, json_text, lossy_text, source_name};
 use crate::base::limits::SERIES_SEARCH_MAX;
 use crate::base::time::{Millis, UnixMillis};
+use crate::diagnosis::losses::words;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
 use crate::election::source::SourceId;
+use crate::incidents::loss::{Loss, LossCause};
 use crate::ledger::group_ledger::inspection::{SampleFacts, SeriesFacts};
 use crate::ledger::io::registry::LedgerHandle;
 use crate::ledger::io::searches::{FOUND_MAX, Found, Question};
@@ -153,7 +155,7 @@ impl SeriesExplainer<'_> {
             "labels": labels.describe(),
             "interval": facts.and_then(|it| Some(it.interval_ms?.0)),
             "sent": facts.map(|it| it.sent.iter().map(sample).collect::<Value>()),
-            "stored": facts.and_then(|it| it.stored.as_ref().map(sample)),
+            "stored": facts.and_then(|it| it.stored.as_ref().filter(|it| self.loss_of(it).is_none()).map(sample)),
             "waiting": facts.map(|it| it.waiting.len()),
             "reason": facts.and_then(|it| Some(it.next?.1)),
             "lines": lines,
@@ -178,17 +180,18 @@ impl SeriesExplainer<'_> {
             None => "its interval is not known yet".into(),
         });
         lines.push(stored.map_or("nothing of it is stored yet".into(), |it| {
-            let kind = if it.is_marker { "a stale marker" } else { "a sample" };
-            format!("stored last: {kind} of {} from {}", self.name(it.source), self.ago(it.time))
+            match (self.loss_of(&it), self.has_queued_requests()) {
+                (Some(loss), _) => format!(
+                    "sent last: {}. It may be missing, because samples of that time are lost: {}",
+                    self.sample(&it),
+                    words(&loss)
+                ),
+                (None, true) => format!("stored or queued last: {}", self.sample(&it)),
+                (None, false) => format!("stored last: {}", self.sample(&it)),
+            }
         }));
         let decision = |(it, reason): &(SampleFacts, Reason)| {
-            let kind = if it.is_marker { "a stale marker" } else { "a sample" };
-            format!(
-                "{kind} of {} from {} {}",
-                self.name(it.source),
-                self.ago(it.time),
-                reason.words()
-            )
+            format!("{} {}", self.sample(it), reason.words())
         };
         lines.extend(
             decisions
@@ -207,6 +210,29 @@ impl SeriesExplainer<'_> {
         lines.push(line);
         lines.extend((waiting.len() > 1).then(|| format!("{} samples wait in all", waiting.len())));
         lines
+    }
+
+    /// Returns the loss that may include a sample. A ledger settles a rejected round like a stored one.
+    fn loss_of(&self, sample: &SampleFacts) -> Option<Loss> {
+        use LossCause::{Denied, Dropped, Rejected, Throttled};
+        let (group, now) = (self.group.name.labels(), self.state.clock.unix_now());
+        self.state.ledgers.context.losses.all().into_iter().find(|it| {
+            // A loss reaches no further than the time of its listing, although its samples may.
+            let is_cut_off = Some(it.to) == it.noted && sample.time > now;
+            it.from <= sample.time
+                && (sample.time <= it.to || is_cut_off)
+                && matches!(it.cause, Rejected | Denied | Throttled | Dropped)
+                && it.group.as_ref().is_none_or(|it| *it == group)
+        })
+    }
+
+    fn has_queued_requests(&self) -> bool {
+        self.state.upstreams.load().queues.iter().any(|it| !it.queue.depth().is_empty())
+    }
+
+    fn sample(&self, sample: &SampleFacts) -> String {
+        let kind = if sample.is_marker { "a stale marker" } else { "a sample" };
+        format!("{kind} of {} from {}", self.name(sample.source), self.ago(sample.time))
     }
 
     fn name(&self, source: SourceId) -> String {
