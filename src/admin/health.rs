@@ -7,7 +7,7 @@ use crate::admin::peers::Peers;
 use crate::admin::report::{Report, ReportedStorage};
 use crate::diagnosis::snapshot::{Snapshot, Storage};
 use crate::incidents::kind::{Kind, Severity};
-use crate::incidents::shown::ShownIncident;
+use crate::incidents::shown::{ShownIncident, UNKNOWN};
 
 /// With more replicas, those that are up are only counted.
 const REPLICAS_LISTED_MAX: usize = 12;
@@ -100,10 +100,11 @@ pub fn replicas<'r>(
     replicas_down(open).into_iter().take(REPLICAS_LISTED_MAX).chain(up).collect()
 }
 
+/// Returns whether an incident is a fault of this storage, or was one until nobody tried it any more.
 fn is_fault_of(storage: &str, incident: &ShownIncident) -> bool {
     (incident.kind == Kind::Endpoint || incident.kind == Kind::NoAddress)
         && incident.name == storage
-        && incident.is_fault()
+        && (incident.is_fault() || incident.state == UNKNOWN)
 }
 
 /// Returns what this node has seen of each storage.
@@ -124,7 +125,11 @@ pub fn storages(
 ) -> Vec<Component> {
     let reports = || [own].into_iter().chain(others.iter().map(|it| &it.1));
     let one = |ReportedStorage { name, .. }: &ReportedStorage| {
-        if let Some(incident) = open.iter().find(|it| is_fault_of(name, it)) {
+        // The incident of an earlier answer may still be open.
+        let faults = open.iter().filter(|it| is_fault_of(name, it));
+        if let Some(incident) =
+            faults.max_by_key(|it| (it.severity, it.recurred.unwrap_or(it.start)))
+        {
             // A node of release 1.3.0 names no state.
             let state = if incident.state.is_empty() { "failing" } else { &incident.state };
             return Component::unwell(state, incident);
@@ -144,7 +149,7 @@ pub fn storages(
             true => "it has not answered a request yet",
             false => "nothing has been sent to it yet",
         };
-        let (state, severity) = ("unknown".into(), Severity::Note);
+        let (state, severity) = (UNKNOWN.into(), Severity::Note);
         Component { state, severity, ..Component::up(name, None, text) }
     };
     own.storages.iter().map(one).collect()

@@ -13,7 +13,6 @@ use crate::admin::snapshot;
 use crate::admin::state::{AdminState, without_default_group};
 use crate::diagnosis::snapshot::Snapshot;
 use crate::diagnosis::{all, node};
-use crate::election::source::GroupName;
 use crate::incidents::finding::Finding;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::tracker::Tracker;
@@ -64,10 +63,7 @@ impl AdminState {
         // process, so nobody finds the lock poisoned.
         let mut tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
         let snapshot = snapshot::of(self);
-        tracker.hand_over(|group| {
-            let name = GroupName::of_labels(group);
-            snapshot.seats.iter().any(|it| it.name == name && !it.is_led())
-        });
+        tracker.hand_over(|group| snapshot.seat_named(group).is_some_and(|it| !it.is_led()));
         let mut findings = all::findings(&snapshot);
         if snapshot.has_only_default_group() {
             findings.iter_mut().for_each(|it| it.text = without_default_group(&it.text));

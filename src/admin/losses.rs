@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::admin::document;
 use crate::base::time::UnixMillis;
-use crate::diagnosis::losses::words;
+use crate::diagnosis::losses::{problem, words};
 use crate::incidents::kind::Kind;
 use crate::incidents::loss_list::{GroupLabels, Loss};
 use crate::incidents::shown::ShownIncident;
@@ -20,18 +20,18 @@ pub fn by_group<'l>(losses: &[&'l Loss]) -> BTreeMap<&'l GroupLabels, Vec<&'l Lo
 
 /// Returns whether a loss is the one that an open incident, of any node, is about.
 pub fn is_present(loss: &Loss, open: &[ShownIncident], now: UnixMillis) -> bool {
-    let is_its = |it: &ShownIncident| {
-        it.kind == Kind::SamplesLost
-            && it.is_fault()
-            && it.tenant.as_ref().zip(it.group.as_ref())
-                == loss.group.as_ref().map(|it| (&it.0, &it.1))
+    let is_about_group = |it: &ShownIncident| {
+        it.tenant.as_ref().zip(it.group.as_ref()) == loss.group.as_ref().map(|it| (&it.0, &it.1))
             && it.name == loss.endpoint.as_deref().unwrap_or_default()
             && loss.noted >= Some(UnixMillis(it.start).before(QUIET))
+            && (loss.is_ongoing(now) || it.problem.is_some() && it.problem == problem(loss))
     };
-    // A node of an earlier release names no group in such a fault.
-    let is_fresh = loss.node.is_some() && loss.noted > Some(now.before(QUIET));
-    let may_grow = loss.is_ongoing(now) && !loss.is_in_hindsight();
-    loss.noted.is_none() || may_grow && (is_fresh || open.iter().any(is_its))
+    // Another node reports only the first few groups, and counts the others.
+    let counts_it =
+        |it: &ShownIncident| it.times == 0 && it.node == loss.node && loss.is_ongoing(now);
+    let mut faults = open.iter().filter(|it| it.kind == Kind::SamplesLost && it.is_fault());
+    let may_grow = loss.acknowledged.is_none() && !loss.is_in_hindsight();
+    loss.noted.is_none() || may_grow && faults.any(|it| is_about_group(it) || counts_it(it))
 }
 
 /// Renders one entry of the list of losses for the status. `offer` has its repair command, and what that needs.
@@ -60,15 +60,19 @@ pub fn json(loss: &Loss, present: bool, offer: Option<(String, String)>) -> docu
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::incidents::kind::AnyKind;
     use crate::incidents::loss::LossCause;
 
     #[test]
-    fn a_time_without_data_that_another_node_has_just_listed_is_over() {
+    fn another_nodes_loss_is_present_while_that_node_counts_it_unless_it_is_a_time_without_data() {
         let now = UnixMillis(100_000);
+        let (kind, node) = (AnyKind::Known(Kind::SamplesLost), Some("other".into()));
+        let more = [ShownIncident { kind, node, ..ShownIncident::default() }];
         let present = [LossCause::Rejected, LossCause::Undelivered].map(|cause| {
-            let loss = Loss { node: Some("other".into()), ..Loss::new(cause, String::new(), now) };
-            is_present(&loss, &[], now)
+            let (node, group) = (Some("other".into()), Some(GroupLabels::default()));
+            let loss = Loss { node, group, ..Loss::new(cause, String::new(), now) };
+            [is_present(&loss, &more, now), is_present(&loss, &[], now)]
         });
-        assert_eq!(present, [true, false]);
+        assert_eq!(present, [[true, false], [false, false]]);
     }
 }

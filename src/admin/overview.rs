@@ -48,7 +48,7 @@ impl Overview {
         let show = |it| ShownIncident::of(it, snapshot.time.unix_now, snapshot.time.format);
         Overview {
             open: tracker.open().into_iter().map(show).collect(),
-            ended: tracker.ended().take(ENDED_SHOWN_MAX).map(show).collect(),
+            ended: tracker.ended(ENDED_SHOWN_MAX).into_iter().map(show).collect(),
             notes: notes::all(&snapshot, snapshot::remarks(state)),
             handovers: context.history.all(),
             hold: document::Hold { bytes: context.memory.taken(), limit: context.memory.budget() },

@@ -208,6 +208,7 @@ fn storage(state: &AdminState, endpoint: &Endpoint, now: Millis) -> Storage {
         dropped_samples: endpoint.relabelling.dropped_samples(),
         timeout: endpoint.remote_timeout,
         has_answered_since: last_error.iter().any(|it| history.waiting.is_answered_since(it.0)),
+        is_failing: history.is_failing(),
         accepted_at: history.conflicts.taken_at(),
         last_error,
         last_rejection: history.last_rejection.last(),

@@ -34,6 +34,22 @@ pub fn truncate<T, K: Ord + ?Sized>(
     }
 }
 
+/// Keeps the first entry of each owner, then the second of each, and so on up to `most`. The order stays.
+pub fn evenly<T, K: Ord>(
+    all: impl IntoIterator<Item = T>,
+    most: usize,
+    owner: impl Fn(&T) -> K,
+) -> Vec<T> {
+    let mut counts = BTreeMap::<K, usize>::new();
+    let mut ranked = Vec::from_iter(all.into_iter().enumerate().map(|(place, it)| {
+        (*counts.entry(owner(&it)).and_modify(|it| *it += 1).or_default(), place, it)
+    }));
+    ranked.sort_by_key(|it| it.0);
+    ranked.truncate(most);
+    ranked.sort_by_key(|it| it.1);
+    ranked.into_iter().map(|it| it.2).collect()
+}
+
 #[cfg(test)]
 mod tests {
     #[test]

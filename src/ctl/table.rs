@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use crate::admin::document::{
     Cluster, Endpoint, Group, Handover, Health, LastHour, Loss, Reply, Status,
 };
+use crate::base::fairness::evenly;
 use crate::base::text::{counted, plain};
 use crate::base::time::Millis;
 use crate::incidents::finding::Reach;
@@ -107,8 +108,9 @@ fn health(health: &Health, now: i64, out: &mut String) {
 
 /// Appends the incidents that have ended, and the failovers.
 fn history(Status { incidents, handovers: all, now, .. }: &Status, out: &mut String) {
-    let ended = incidents.iter().filter_map(|it| Some((it, it.end?))).take(HISTORY_SHOWN);
-    let rows = Vec::from_iter(ended.map(|(it, end)| {
+    let ended = incidents.iter().filter_map(|it| Some((it, it.end?)));
+    let ended = evenly(ended, HISTORY_SHOWN, |it| it.0.kind.clone());
+    let rows = Vec::from_iter(ended.into_iter().map(|(it, end)| {
         let times = if it.times > 1 { format!(", {} times", it.times) } else { String::new() };
         [since(*now, end) + " ago", since(end, it.start), text(&it.title) + &times]
     }));

@@ -11,7 +11,7 @@ use crate::ledger::state::flow::EndpointHealth;
 /// Lists all that is wrong, or has been lately.
 pub fn findings(snapshot: &Snapshot) -> Vec<Finding> {
     let mut all = node::of_process(&snapshot.process);
-    all.extend(snapshot.losses.iter().filter_map(|it| losses::finding(it, snapshot.time)));
+    all.extend(snapshot.losses.iter().filter_map(|it| losses::finding(it, snapshot)));
     all.extend(storage::all(snapshot));
     all.extend(cluster::leaderless(snapshot));
     all.extend(cluster::unreached_leader(snapshot));

@@ -1,18 +1,20 @@
 //! Says what an entry of the list of losses has cost, and what ends that.
 
 use crate::base::text::counted;
-use crate::diagnosis::snapshot::{ListedLoss, Time};
+use crate::diagnosis::snapshot::{ListedLoss, Snapshot};
 use crate::diagnosis::storage;
 use crate::diagnosis::words::OF_FIRST_SHARD;
-use crate::incidents::finding::{Finding, describe_group};
+use crate::incidents::finding::{Finding, Timing, describe_group};
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::loss::{Loss, LossCause, QUEUE_FULL_MESSAGE};
 use crate::wire::http::meaning::{Meaning, WriteAnswer};
 
-/// Reports a loss of this node that has grown lately. A silence is reported by its group.
-pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
-    let loss = &listed.loss;
-    let noted = loss.noted.filter(|_| loss.node.is_none() && loss.is_ongoing(time.unix_now))?;
+/// Reports a loss of this node that has grown lately, or goes on. A silence is reported by its group.
+pub(super) fn finding(listed: &ListedLoss, snapshot: &Snapshot) -> Option<Finding> {
+    let (loss, time) = (&listed.loss, snapshot.time);
+    let goes_on = snapshot.is_still_losing(loss);
+    let has_grown = loss.node.is_none() && loss.is_ongoing(time.unix_now);
+    let noted = loss.noted.filter(|_| has_grown || goes_on)?;
     let verb = if loss.samples.saturating_add(loss.requests) == 1 { "was" } else { "were" };
     let place = loss.group.as_ref().map(|it| describe_group(&it.0, &it.1));
     let group = place.as_ref().map(|it| format!(" of {it}")).unwrap_or_default();
@@ -29,8 +31,9 @@ pub(super) fn finding(listed: &ListedLoss, time: Time) -> Option<Finding> {
             predicate,
             problem: problem(loss),
             is_in_hindsight,
+            timing: if goes_on { found.timing } else { Timing::Event { at: noted } },
             // A skip and a full queue both drop samples, and are two incidents.
-            ..found.aspect(format!("{cause} {}", severity.name())).happened(noted)
+            ..found.aspect(format!("{cause} {}", severity.name()))
         }
     };
     let answer = WriteAnswer::of_message(&loss.message);
@@ -103,7 +106,7 @@ pub fn is_repairable(ListedLoss { loss, is_of_agents, .. }: &ListedLoss) -> bool
 }
 
 /// Returns the problem behind a loss, if that has a finding of its own.
-fn problem(loss: &Loss) -> Option<String> {
+pub fn problem(loss: &Loss) -> Option<String> {
     use LossCause::{Denied, Refused, Rejected, Throttled};
     if loss.message == QUEUE_FULL_MESSAGE {
         return loss.endpoint.as_deref().map(storage::queue_problem);

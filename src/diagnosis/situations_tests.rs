@@ -155,6 +155,33 @@ impl Snapshot {
         self.losses.push(ListedLoss { loss, is_of_agents: false, is_of_first_shard: false });
     }
 
+    /// Lets the storage give this final answer to the last request of each group, at this second.
+    fn reject(&mut self, at: u64, cause: LossCause, message: &str) {
+        let (storage, error) = (&mut self.storages[0], Arc::new((second(at), message.to_owned())));
+        (storage.is_failing, storage.accepted_at) = (true, second(at - 60));
+        match cause {
+            LossCause::Rejected => storage.last_rejection = Some(error),
+            _ => storage.last_error = Some(error),
+        }
+        for seat in &self.seats {
+            let loss = Loss::new(cause, message.into(), unix(at));
+            let loss = Loss { group: Some(seat.name.labels()), endpoint: Some("s".into()), ..loss };
+            self.losses.push(ListedLoss { loss, is_of_agents: false, is_of_first_shard: false });
+        }
+    }
+
+    /// Lets the storage accept a request of some group, and with `is_of_pair` one of `a`.
+    fn accept(&mut self, is_of_pair: bool) {
+        (self.storages[0].is_failing, self.storages[0].accepted_at) = (false, self.time.now);
+        self.ledger().stored_at = is_of_pair.then_some(self.time.unix_now);
+    }
+
+    fn multiply_groups(&mut self, count: usize) {
+        let name = |number| GroupName::of_labels(&(String::new(), format!("g{number:03}")));
+        self.seats =
+            (0..count).map(|it| Seat { name: name(it), ..self.seats[0].clone() }).collect();
+    }
+
     fn refuse(&mut self, source: usize, refusal: Refusal) {
         self.seats[0].sources[source].refusals.push((refusal, self.time.now));
     }
@@ -257,6 +284,7 @@ fn look(tracker: &mut Tracker, snapshot: &Snapshot) -> (String, String) {
 type Situation = (&'static str, fn(&mut Snapshot), &'static str, &'static [&'static str]);
 
 const WELL: &str = "all is well";
+const LOSING: &str = "samples in group 'g' are being lost";
 const FLAPS: &str = "the promoted replica in group 'g' is changing again and again";
 const SLOW: &str = "a failover in group 'g' is slow";
 
@@ -319,6 +347,30 @@ const SITUATIONS: &[Situation] = &[
         it.storages[0].last_rejection = Some(it.error("answers 400: too old"));
         it.lose(LossCause::Rejected, "answers 400: too old");
     }, "samples are being lost", &["does not retry"]),
+    ("a slow pair's last request was rejected", |it| it.reject(NOW - 50, LossCause::Rejected, "answers 400"), LOSING, &["does not retry"]),
+    ("a pair at 5 m was denied", |it| it.reject(NOW - 290, LossCause::Denied, "answers 401"), LOSING, &["incident: storage 's' answers 401"]),
+    ("metadata is rejected after the samples", |it| {
+        it.reject(NOW - 50, LossCause::Rejected, "answers 400: too old");
+        it.storages[0].last_rejection = Some(it.error("answers 400: long help"));
+    }, LOSING, &["does not retry", "!only metadata"]),
+    ("only another group is accepted", |it| { it.reject(NOW - 50, LossCause::Throttled, "answers 429"); it.accept(false) }, LOSING, &[]),
+    ("the pair is accepted again", |it| { it.reject(NOW - 50, LossCause::Rejected, "answers 400"); it.accept(true) }, WELL, &["!incident"]),
+    ("a queue's last request was rejected", |it| { it.accept(true); it.reject(NOW - 50, LossCause::Rejected, "answers 400") }, LOSING, &[]),
+    ("an outage follows a rejection", |it| { it.reject(NOW - 50, LossCause::Rejected, "answers 400"); it.outage() },
+        "storage 's' is failing", &["!rejected"]),
+    ("the lead has moved since a rejection", |it| {
+        it.reject(NOW - 50, LossCause::Rejected, "answers 400");
+        (it.seat().role, it.seat().promoted) = (NodeRole::Mirror, None);
+    }, WELL, &["!incident"]),
+    ("a failure that nobody has retried", |it| {
+        (it.storages[0].is_failing, it.storages[0].last_error) = (true, Some(Arc::new((second(NOW - 200), "answers 503".into()))));
+    }, WELL, &["The last attempt was at 400"]),
+    ("200 groups are rejected", |it| { it.multiply_groups(200); it.reject(NOW, LossCause::Rejected, "answers 400") },
+        "storage 's' is rejecting samples", &[]),
+    ("200 groups are denied", |it| { it.multiply_groups(200); it.reject(NOW, LossCause::Denied, "answers 401") },
+        "storage 's' is denying access", &[]),
+    ("a node's death refuses 200 groups", |it| { it.lose_node(NOW - 5); it.refuse(0, Refusal::NoLeader); it.multiply_groups(200) },
+        "node '10.0.0.2:1' is down", &[]),
     ("a queue behind its storage", |it| {
         it.wait(WaitingPlace::Queue, 0, "answers 500: no");
         let oldest = Some(UnixMillis(-3_600_000));
@@ -479,7 +531,12 @@ fn spans(change: impl Fn(&mut Snapshot, u64)) -> Vec<(i64, Option<i64>)> {
         look(&mut tracker, &snapshot);
     }
     let (open, passed) = (tracker.open(), |at: UnixMillis| at.0 / 1000 - NOW as i64);
-    tracker.ended().chain(open).map(|it| (passed(it.start), it.end.map(passed))).collect()
+    tracker
+        .ended(9)
+        .into_iter()
+        .chain(open)
+        .map(|it| (passed(it.start), it.end.map(passed)))
+        .collect()
 }
 
 #[test]
@@ -496,6 +553,17 @@ fn an_outage_ends_with_its_last_failed_attempt_if_nobody_has_tried_for_long() {
         })
     };
     assert_eq!([120, 70].map(fails_again_at), [[(0, Some(20))], [(0, Some(89))]]);
+}
+
+#[test]
+fn a_rejection_and_its_loss_end_with_the_next_accepted_request() {
+    let change = |it: &mut Snapshot, passed| {
+        it.reject(NOW, LossCause::Rejected, "answers 400");
+        if passed >= 100 {
+            it.accept(true);
+        }
+    };
+    assert_eq!(spans(change), [(0, Some(99)); 2]);
 }
 
 #[test]
@@ -526,7 +594,7 @@ fn the_gap_of_a_first_shard_is_not_put_down_to_its_whole_group() {
     let loss = Loss { group: Some((String::new(), "g".into())), ..loss };
     for (is_of_first_shard, whose) in [(false, "of"), (true, "of the first shard in")] {
         let listed = ListedLoss { loss: loss.clone(), is_of_agents: false, is_of_first_shard };
-        let text = losses::finding(&listed, healthy(NOW).time).expect("it is a loss").text;
+        let text = losses::finding(&listed, &healthy(NOW)).expect("it is a loss").text;
         assert!(text.starts_with(&format!("no replica {whose} group 'g' sent data")), "{text}");
     }
 }
@@ -538,7 +606,7 @@ fn a_loss_that_is_listed_in_hindsight_is_never_called_resolved() {
         snapshot.lose(cause, message);
         assert_eq!(tracker.observe(findings(&snapshot), unix(NOW)).len(), 1);
         assert_eq!(tracker.observe(Vec::new(), unix(NOW + 15)), []);
-        assert_eq!((tracker.open().len(), tracker.ended().count()), (0, 0));
+        assert_eq!((tracker.open().len(), tracker.ended(9).len()), (0, 0));
     }
 }
 

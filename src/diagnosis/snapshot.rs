@@ -14,7 +14,7 @@ use crate::election::promotion::WantedSource;
 use crate::election::replica_notes::{Difference, ReplicaNote};
 use crate::election::seat_history::SeatFlapping;
 use crate::election::source::{Certainty, GroupName, SourceId, TargetsFate, Weight};
-use crate::incidents::finding::{Finding, Reach};
+use crate::incidents::finding::{Finding, GroupLabels, Reach};
 use crate::incidents::kind::Kind;
 use crate::incidents::loss::Loss;
 use crate::ledger::reports::status::LedgerStatus;
@@ -40,6 +40,7 @@ pub struct Snapshot {
     pub cluster: Cluster,
     pub storages: Vec<Storage>,
     pub queues: Vec<Queue>,
+    /// In the order of their names.
     pub seats: Vec<Seat>,
     /// The groups that were forgotten because none of their sources pushes any more.
     pub lost_groups: Vec<(GroupName, Arc<LostStandby>)>,
@@ -127,6 +128,8 @@ pub struct Storage {
     pub last_error: Option<LastError>,
     /// Some request has got a final response after `last_error`.
     pub has_answered_since: bool,
+    /// It has not accepted the latest write.
+    pub is_failing: bool,
     /// Roughly the time of its last 2xx, or 0.
     pub accepted_at: Millis,
     pub last_rejection: Option<LastError>,
@@ -284,6 +287,11 @@ impl Snapshot {
     /// Returns whether a request waits for some storage.
     pub fn has_waiting_requests(&self) -> bool {
         self.storages.iter().any(|it| !it.waiting.is_empty())
+    }
+
+    pub fn seat_named(&self, group: &GroupLabels) -> Option<&Seat> {
+        let name = GroupName::of_labels(group);
+        self.seats.binary_search_by(|it| it.name.cmp(&name)).ok().map(|at| &self.seats[at])
     }
 
     pub fn queue_of(&self, storage: &Storage) -> Option<&Queue> {

@@ -5,9 +5,13 @@
 //! 401 after an outage is another incident, while a restart's mix of 503s and refused connections is one.
 //!
 //! Only requests show that a storage is back. While nobody tries it, it "may still be down", and
-//! unless a later attempt fails, the outage has ended with the last one that did.
+//! unless a later attempt fails, the outage has ended with the last one that did. A sender that
+//! drops a rejected request waits for nothing, and may push only every few minutes. So that fault
+//! lasts until a request is accepted.
 
-use crate::base::limits::{QUEUE_BEHIND_AFTER, REFUSALS_REPORTED_AFTER, SENDER_RETRIES_WITHIN};
+use crate::base::limits::{
+    QUEUE_BEHIND_AFTER, REFUSALS_REPORTED_AFTER, SCRAPE_INTERVAL_MAX, SENDER_RETRIES_WITHIN,
+};
 use crate::base::text::{counted, shell_word};
 use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::snapshot::{ListedLoss, Queue, Seat, Snapshot, Storage, Time, WaitingSender};
@@ -15,7 +19,7 @@ use crate::diagnosis::words::describe_group;
 use crate::election::source::GroupName;
 use crate::incidents::finding::{Finding, Timing};
 use crate::incidents::kind::{Kind, Severity};
-use crate::incidents::loss::LossCause;
+use crate::incidents::loss::{Loss, LossCause};
 use crate::incidents::tracker::QUIET;
 use crate::upstream::waiting::{READ_TIMEOUT, Waiting, WaitingPlace};
 use crate::wire::http::meaning::{Meaning, WriteAnswer, WriteStatus, split_message};
@@ -27,6 +31,8 @@ const OUTAGE: &str = "outage";
 const STALLED_AFTER: Millis = Millis(60_000);
 /// An attempt that has timed out is known to have failed at most so much later.
 const REPORT_LAG_MAX: Millis = Millis(5_000);
+/// An acceptance and the loss after it are dated by two clocks, and may seem swapped by so much.
+const CLOCKS_APART_MAX: Millis = Millis(100);
 /// A queue that is behind has caught up below this age. A full one drops whole segments, so that the
 /// age of its oldest request goes up and down.
 const QUEUE_CAUGHT_UP_BELOW: Millis = Millis(QUEUE_BEHIND_AFTER.0 / 2);
@@ -159,6 +165,39 @@ impl Storage {
     }
 }
 
+impl Snapshot {
+    /// Returns whether a group's next request would be lost too: the storage has refused an earlier
+    /// one for good, and has stored nothing of the group since.
+    pub(super) fn is_still_losing(&self, loss: &Loss) -> bool {
+        use LossCause::{Denied, Rejected, Throttled};
+        let is_own = loss.node.is_none() && loss.acknowledged.is_none();
+        let is_recent = |it: &UnixMillis| self.time.unix_now < it.after(SCRAPE_INTERVAL_MAX);
+        if is_own
+            && matches!(loss.cause, Rejected | Denied | Throttled)
+            && let Some(noted) = loss.noted.filter(is_recent)
+            && let Some(storage) = self.storages.iter().find(|it| Some(&it.name) == loss.endpoint.as_ref())
+            && let Some(seat) = loss.group.as_ref().and_then(|it| self.seat_named(it))
+            // Since then, only this process has sent the group's requests, and it expects more.
+            && seat.promoted.is_some()
+            && noted >= self.time.unix_at(seat.followed_at.unwrap_or_default())
+        {
+            let has_accepted =
+                self.time.unix_at(storage.accepted_at) > noted.after(CLOCKS_APART_MAX);
+            let has_ledger = seat.sources.iter().any(|it| it.has_sent_remote_write);
+            let is_group_unstored = has_ledger && seat.ledger.stored_at < Some(noted);
+            return (storage.is_failing && !has_accepted || is_group_unstored)
+                && !storage.is_down();
+        }
+        false
+    }
+
+    /// Returns the losses at a storage that go on, the latest first.
+    fn lasting_losses(&self, storage: &Storage) -> impl Iterator<Item = &Loss> {
+        let all = self.losses.iter().map(|it| &it.loss);
+        all.filter(|it| it.endpoint.as_ref() == Some(&storage.name) && self.is_still_losing(it))
+    }
+}
+
 /// Returns whether a problem is that some storage is down or failing.
 pub fn is_outage(problem: Option<&str>) -> bool {
     let parts = problem.and_then(|it| it.strip_prefix(STORAGE)?.rsplit_once(": "));
@@ -166,14 +205,14 @@ pub fn is_outage(problem: Option<&str>) -> bool {
 }
 
 pub(super) fn all(snapshot: &Snapshot) -> Vec<Finding> {
-    let (Snapshot { storages, queues, losses, time, .. }, mut all) = (snapshot, Vec::new());
+    let (Snapshot { storages, queues, time, .. }, mut all) = (snapshot, Vec::new());
     for storage in storages {
         let (aside, waiting): (Vec<_>, Vec<_>) =
             storage.waiting.iter().partition(|it| it.waiting.place == WaitingPlace::SetAside);
         all.extend(missing_address(storage));
         all.extend(outage(storage, waiting, snapshot));
         all.extend(aside.iter().map(|it| set_aside(storage, it, *time)));
-        all.extend(rejection(storage, losses, *time));
+        all.extend(rejection(storage, snapshot));
         all.extend(credentials(storage, time.now));
     }
     all.extend(queues.iter().filter_map(removed_queue));
@@ -210,7 +249,7 @@ fn outage(
     let last = storage.last_error.as_deref();
     waiting.sort_by_key(|it| it.waiting.since);
     let Some(oldest) = waiting.first().map(|it| &it.waiting) else {
-        let last = last.map(|it| error(storage, &it.1).happened(time.unix_at(it.0)));
+        let last = last.map(|it| dated(error(storage, &it.1), it.0, storage, snapshot));
         return inherited_outage(storage, snapshot).or(last);
     };
     let since = start_of(oldest, storage, snapshot);
@@ -231,9 +270,7 @@ fn outage(
             && time.now.since(it.0) >= storage.timeout.after(REPORT_LAG_MAX)
     };
     found.unconfirmed_since = last.filter(is_untried).map(|it| time.unix_at(it.0));
-    found.text.extend(found.unconfirmed_since.map(|at| {
-        format!(". The last attempt was at {}, so the storage may be back", time.local(at))
-    }));
+    found.text.extend(found.unconfirmed_since.map(|at| untried(at, time)));
     // Once the endpoint answers again, the time of waiting no longer counts against it.
     let ended = last.filter(|_| storage.has_answered_since);
     if ended.map_or(time.unix_now, |it| time.unix_at(it.0)) >= since.after(STALLED_AFTER) {
@@ -250,6 +287,35 @@ fn outage(
         found.command = Some(skip_command(storage));
     }
     Some(found)
+}
+
+/// Dates the finding about an error for which no request waits. While that is the storage's last
+/// answer, the incident does not end.
+fn dated(found: Finding, at: Millis, storage: &Storage, snapshot: &Snapshot) -> Finding {
+    let (Snapshot { time, seats, .. }, since) = (snapshot, snapshot.time.unix_at(at));
+    let is_its = |it: &Loss| Some(problem(&storage.name, &it.message)) == found.problem;
+    if snapshot.lasting_losses(storage).any(is_its) {
+        return Finding { since: Some(since), ..found };
+    }
+    let mut errors = [&storage.last_error, &storage.last_rejection].into_iter().flatten();
+    let is_last_answer = storage.is_failing && errors.all(|it| it.0 <= at);
+    // A follower will get no further answer, and shows what the leader has seen.
+    let is_follower = !seats.is_empty() && !seats.iter().any(Seat::is_led);
+    if !is_last_answer || is_follower || time.now.since(at) < QUIET {
+        return found.happened(since);
+    }
+    let text = found.text.clone() + &untried(since, *time);
+    Finding {
+        text,
+        severity: Severity::Note,
+        since: Some(since),
+        unconfirmed_since: Some(since),
+        ..found
+    }
+}
+
+fn untried(since: UnixMillis, time: Time) -> String {
+    format!(". The last attempt was at {}, so the storage may be back", time.local(since))
 }
 
 /// Continues the outage that a node had reported when it left, until its successor knows better. The
@@ -340,25 +406,28 @@ fn set_aside(storage: &Storage, sender: &WaitingSender, time: Time) -> Finding {
 }
 
 /// Reports the latest final rejection. One that has cost no sample, as of metadata, is a note.
-fn rejection(storage: &Storage, losses: &[ListedLoss], time: Time) -> Option<Finding> {
+fn rejection(storage: &Storage, snapshot: &Snapshot) -> Option<Finding> {
     let (at, message) = storage.last_rejection.as_deref()?;
-    let happened = time.unix_at(*at);
-    let found = error(storage, message).happened(happened);
+    let happened = snapshot.time.unix_at(*at);
+    // Metadata may have been rejected after the samples, and for another reason.
+    let lasting = snapshot.lasting_losses(storage).find(|it| it.cause == LossCause::Rejected);
+    let message = lasting.map_or(message, |it| &it.message);
+    let found = error(storage, message);
     let is_its = |ListedLoss { loss, .. }: &ListedLoss| {
         (loss.cause, loss.endpoint.as_ref()) == (LossCause::Rejected, Some(&storage.name))
             && loss.node.is_none()
             && loss.noted >= Some(happened.before(QUIET))
     };
     let meaning = WriteAnswer::of_message(message).map_or(Meaning::Rejected, |it| it.meaning);
-    if losses.iter().any(is_its) {
+    if lasting.is_some() || snapshot.losses.iter().any(is_its) {
         let remedy = format!("{} Prometheus does not retry these requests.", meaning.remedy());
-        let found = found.remedy(remedy).aspect("samples");
-        return Some(Finding { predicate: "is rejecting samples", ..found });
+        let found = Finding { predicate: "is rejecting samples", ..found.remedy(remedy) };
+        return Some(dated(found.aspect("samples"), *at, storage, snapshot));
     }
     // A note says what was assumed of a conflict's samples.
     (meaning != Meaning::Conflict).then(|| {
         let remedy = "No sample is known to be lost: such a request may hold only metadata.";
-        let found = found.remedy(remedy).aspect("others");
+        let found = found.remedy(remedy).aspect("others").happened(happened);
         Finding { predicate: "is rejecting requests", severity: Severity::Note, ..found }
     })
 }

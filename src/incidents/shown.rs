@@ -11,6 +11,9 @@ use crate::incidents::finding::{Reach, Timing, line};
 use crate::incidents::kind::{AnyKind, Kind, Severity};
 use crate::incidents::tracker::{Incident, QUIET};
 
+/// The state of a thing of which nothing shows how it is now.
+pub const UNKNOWN: &str = "unknown";
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ShownIncident {
@@ -22,7 +25,7 @@ pub struct ShownIncident {
     pub title: String,
     /// The title without the group.
     pub label: String,
-    /// The state of the thing that it names, such as `down`. `unknown` while nothing confirms it.
+    /// The state of the thing that it names, such as `down`.
     pub state: String,
     pub text: String,
     pub remedy: String,
@@ -82,7 +85,7 @@ impl ShownIncident {
             None => (finding.title(), finding.label()),
         };
         let state = match finding.unconfirmed_since {
-            Some(_) => "unknown".into(),
+            Some(_) => UNKNOWN.into(),
             None => format!("{}{often}", finding.state()),
         };
         ShownIncident {

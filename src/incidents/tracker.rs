@@ -7,9 +7,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 
+use crate::base::fairness::evenly;
 use crate::base::time::{Millis, UnixMillis};
 use crate::incidents::finding::{Finding, GroupLabels, Key, Timing};
-use crate::incidents::kind::Severity;
+use crate::incidents::kind::{Kind, Severity};
 
 /// More than twice the longest pause between Prometheus' retries.
 pub const QUIET: Millis = Millis(12_000);
@@ -26,7 +27,7 @@ const RELOG_AFTER: Millis = Millis(60_000);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incident {
-    /// The latest finding, with the severity that applies now.
+    /// The latest finding, with the severity that applies now. After the end it has its worst.
     pub finding: Finding,
     pub start: UnixMillis,
     pub end: Option<UnixMillis>,
@@ -95,10 +96,13 @@ impl Tracker {
             let confirmed = incident.finding.unconfirmed_since.take();
             incident.last = confirmed.map_or(incident.last, |it| it.max(incident.start));
             incident.end = Some(incident.last);
+            incident.finding.severity = incident.told.map_or(Severity::Note, |it| it.1);
             news.push(News { severity: Severity::Well, line: incident.last_line() });
             self.ended.push_front(incident);
         }
-        self.ended.truncate(ENDED_MAX);
+        if self.ended.len() > ENDED_MAX {
+            self.ended = evenly(self.ended.drain(..), ENDED_MAX, Incident::history).into();
+        }
         news
     }
 
@@ -109,9 +113,9 @@ impl Tracker {
         all
     }
 
-    /// Returns the ended incidents, the latest first.
-    pub fn ended(&self) -> impl Iterator<Item = &Incident> {
-        self.ended.iter()
+    /// Returns some ended incidents, the latest first. Many of one kind push no others out.
+    pub fn ended(&self, most: usize) -> Vec<&Incident> {
+        evenly(&self.ended, most, |it| it.history())
     }
 
     /// Ends the incidents that an operator has dealt with at the next look, even if they recur.
@@ -161,6 +165,12 @@ impl Incident {
             finding.severity = Severity::Note;
         }
         (self.finding, self.is_pausing) = (finding, false);
+    }
+
+    /// Names the history that it belongs to. Each storage and node has its own, and notes stay apart.
+    fn history(&self) -> (Kind, bool, Option<String>) {
+        let Finding { key, severity, .. } = &self.finding;
+        (key.kind, *severity > Severity::Note, key.group.is_none().then(|| key.name.clone()))
     }
 
     /// Returns when its present occurrence began, if that is not the first.
@@ -254,7 +264,6 @@ mod tests {
     use std::ops::Range;
 
     use super::*;
-    use crate::incidents::kind::Kind;
 
     fn at(second: i64) -> UnixMillis {
         UnixMillis(1000 * second)
@@ -343,8 +352,22 @@ mod tests {
                 let found = is_found.then(|| Finding { timing, ..down() });
                 tracker.observe(Vec::from_iter(found), at(now));
             }
-            assert_eq!(Vec::from_iter(tracker.ended().map(|it| it.times)), [times]);
+            assert_eq!(Vec::from_iter(tracker.ended(9).iter().map(|it| it.times)), [times]);
         }
+    }
+
+    #[test]
+    fn the_incidents_of_many_groups_push_no_storage_out_of_the_history() {
+        let mut tracker = Tracker::default();
+        let outages = ["s", "t"].map(|it| Kind::Endpoint.found("down").of("storage", it));
+        let of_group = |it: usize| down().in_group(Some((String::new(), it.to_string())));
+        let looks =
+            [outages.into(), Vec::new(), (0..=ENDED_MAX).map(of_group).collect(), Vec::new()];
+        for (second, findings) in (0..).zip(looks) {
+            tracker.observe(findings, at(second));
+        }
+        let names = Vec::from_iter(tracker.ended(4).into_iter().map(|it| &*it.finding.key.name));
+        assert_eq!((names, tracker.ended(usize::MAX).len()), (vec!["b", "b", "t", "s"], ENDED_MAX));
     }
 
     #[test]

@@ -29,14 +29,35 @@ impl Past {
     }
 }
 
-pub fn verdict(open: &[ShownIncident], past: Past) -> (Severity, String) {
+/// Returns the most severe of the incidents that count for the verdict.
+fn worst(open: &[ShownIncident]) -> Option<&ShownIncident> {
     // Other notes, such as a replica's restart, leave the data flowing.
     let stops_data = |it: &ShownIncident| {
         matches!(it.kind, AnyKind::Known(kind) if kind.makes_unready())
             || it.kind == Kind::NothingPromoted
     };
     let counted = open.iter().filter(|it| it.is_fault() || stops_data(it));
-    let Some(worst) = counted.min_by_key(|it| (Reverse(it.severity), &it.kind)) else {
+    counted.min_by_key(|it| (Reverse(it.severity), &it.kind))
+}
+
+/// Returns the place of the storage's or node's fault from which the worst incidents of several
+/// groups follow. A headline with one of those groups would hide the others.
+pub fn common_cause(open: &[ShownIncident]) -> Option<usize> {
+    let worst = worst(open)?;
+    let is_common = |problem: &String| {
+        let alike =
+            open.iter().filter(|it| (&it.kind, it.severity) == (&worst.kind, worst.severity));
+        let effects = alike.filter(|it| it.group.is_some() && it.problem.as_ref() == Some(problem));
+        BTreeSet::from_iter(effects.map(|it| (&it.tenant, &it.group))).len() > 1
+    };
+    open.iter().position(|it| {
+        let may_be_cause = it.kind == Kind::Endpoint || it.kind == Kind::NodeGone;
+        may_be_cause && it.is_fault() && it.problem.as_ref().is_some_and(is_common)
+    })
+}
+
+pub fn verdict(open: &[ShownIncident], past: Past) -> (Severity, String) {
+    let Some(worst) = worst(open) else {
         let text = match past {
             Past::NoSender => "waiting for the first sender",
             Past::Pause => "waiting for the next request",
@@ -54,10 +75,11 @@ pub fn verdict(open: &[ShownIncident], past: Past) -> (Severity, String) {
     let is_new = |it: &&ShownIncident| {
         it.problem.as_ref().is_none_or(|it| !has_cause(it) && seen.insert(it.clone()))
     };
+    let title = &common_cause(open).map_or(worst, |at| &open[at]).title;
     let text = match faults.clone().filter(is_new).count() {
-        0 | 1 => worst.title.clone(),
-        2 => format!("{} (and 1 more problem)", worst.title),
-        all => format!("{} (and {} more problems)", worst.title, all - 1),
+        0 | 1 => title.clone(),
+        2 => format!("{title} (and 1 more problem)"),
+        all => format!("{title} (and {} more problems)", all - 1),
     };
     (worst.severity, text)
 }

@@ -143,6 +143,9 @@ impl Delivery {
             // Boxed to keep the future of the common case small.
             self = Box::pin(self.without_invalid_series(request, to)).await;
         }
+        if !self.outcome.is_acknowledged() && self.status() == Some(WriteStatus::Rejected) {
+            to.endpoint().history.last_rejection.note(to.context.now(), || self.message());
+        }
         self
     }
 
@@ -565,15 +568,8 @@ impl Recipient<'_> {
                 );
             }
         }
-        let last = match write_answer(&conn, &answer).status {
-            WriteStatus::Taken => {
-                self.endpoint().history.conflicts.on_taken(self.context.now());
-                return Ok((conn, answer));
-            }
-            WriteStatus::Rejected => &self.endpoint().history.last_rejection,
-            _ => &self.endpoint().last_error,
-        };
-        last.note(self.context.now(), || error_message(&conn, &answer));
+        let status = write_answer(&conn, &answer).status;
+        self.endpoint().on_answer(status, self.context.now(), || error_message(&conn, &answer));
         Ok((conn, answer))
     }
 

@@ -2,7 +2,7 @@
 //! context for a request to them.
 
 use std::future::pending;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwapOption;
@@ -36,6 +36,7 @@ use crate::wire::http::credentials::CREDENTIAL_HEADERS;
 use crate::wire::http::forward_proxy::WayOut;
 use crate::wire::http::head::Head;
 use crate::wire::http::loan::{Loan, LoanRules};
+use crate::wire::http::meaning::WriteStatus;
 use crate::wire::http::rewrite::Route;
 use crate::wire::http::tenant::TenantHeaders;
 use crate::wire::remote_write::converted::ConvertedHistograms;
@@ -93,6 +94,17 @@ impl Endpoint {
     pub fn denies_own_login(&self, head: &[u8], status: u16) -> bool {
         let is_senders = |name: &&str| !self.replaces(name) && has_header(head, name);
         matches!(status, 401 | 403) && self.has_login && !CREDENTIAL_HEADERS.iter().any(is_senders)
+    }
+
+    /// Records the answer to a write. The caller notes a rejection once no other format is left to try.
+    #[inline]
+    pub fn on_answer(&self, status: WriteStatus, now: Millis, message: impl FnOnce() -> String) {
+        self.history.set_failing(status != WriteStatus::Taken);
+        match status {
+            WriteStatus::Taken => self.history.conflicts.on_taken(now),
+            WriteStatus::Rejected => {}
+            _ => self.last_error.note(now, message),
+        }
     }
 
     /// Returns whether a request with this head gets the endpoint's own credentials.
@@ -179,6 +191,22 @@ pub struct AnswerHistory {
     pub last_rejection: LastError,
     /// The latest request that went without the endpoint's credentials, or in 1.0, for the status' notes.
     pub last_remark: LastError,
+    /// The latest write was not accepted. The times of errors and successes are too coarse to tell.
+    is_failing: AtomicBool,
+}
+
+impl AnswerHistory {
+    #[inline]
+    pub fn set_failing(&self, is_failing: bool) {
+        // Relaxed, here and below: the flag guards no other data. Read first: all cores share it.
+        if self.is_failing() != is_failing {
+            self.is_failing.store(is_failing, Ordering::Relaxed);
+        }
+    }
+
+    pub fn is_failing(&self) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
+    }
 }
 
 /// Rate-limits log lines about a loss that may recur with every scrape. Holds the earliest time of

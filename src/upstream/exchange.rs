@@ -437,7 +437,9 @@ fn broken_conn_error(conn: &UpstreamConn, reason: Reason) -> SendError {
 /// Records an endpoint's error, from which the admin listener makes an incident.
 fn note_error(context: &SendContext<'_>, id: EndpointId, error: Option<&SendError>) {
     if let Some(error) = error.filter(|error| **error != SendError::NotLeading) {
-        context.endpoints.of(id).last_error.note(context.now(), || error.to_string());
+        let endpoint = context.endpoints.of(id);
+        endpoint.history.set_failing(true);
+        endpoint.last_error.note(context.now(), || error.to_string());
     }
 }
 

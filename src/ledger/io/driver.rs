@@ -271,6 +271,7 @@ struct Reports {
     /// Series and target counts of each live source.
     survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
     totals: GroupCounts,
+    stored_at: Option<UnixMillis>,
     /// The scrapes that standbys have filled in.
     filled: Arc<FilledScrapes>,
     timeline: Arc<Timeline>,

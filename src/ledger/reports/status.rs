@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::time::Millis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::election::source::{GroupId, SourceId};
 use crate::ledger::reports::refused::RefusedSamples;
 use crate::ledger::reports::silent_seats::SilentSeat;
@@ -30,6 +30,8 @@ pub struct LedgerStatus {
     /// parses its requests.
     pub survey: Arc<BTreeMap<SourceId, SourceSurvey>>,
     pub totals: GroupCounts,
+    /// The end of the last second in which all endpoints have stored or queued some samples.
+    pub stored_at: Option<UnixMillis>,
     /// The scrapes that standbys have filled in.
     pub filled: Arc<FilledScrapes>,
     /// What each source did during the last hour.

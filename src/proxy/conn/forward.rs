@@ -97,11 +97,18 @@ impl SourceConn {
             endpoint.last_error.note(self.core.now(), || format!("answers {}", answer.status));
             return Err(Refusal::EndpointDenies.into());
         }
-        if request.intent == Intent::Metrics
-            && let Some(cause) = LossCause::of(write_answer(&upstream, &answer).status)
-        {
-            let loss =
-                Loss::new(cause, error_message(&upstream, &answer), self.core.clock.unix_now());
+        let (status, message) =
+            (write_answer(&upstream, &answer).status, || error_message(&upstream, &answer));
+        // The client follows a redirect itself.
+        let is_write = request.intent == Intent::Metrics && !(300..400).contains(&answer.status);
+        if is_write {
+            endpoint.on_answer(status, self.core.now(), message);
+        }
+        if let Some(cause) = LossCause::of(status).filter(|_| is_write) {
+            if cause == LossCause::Rejected {
+                endpoint.history.last_rejection.note(self.core.now(), message);
+            }
+            let loss = Loss::new(cause, message(), self.core.clock.unix_now());
             let endpoint = Some(endpoint.name.clone());
             let group = self.resolver.group_labels();
             self.core.ledgers.context.losses.add(Loss { group, endpoint, requests: 1, ..loss });

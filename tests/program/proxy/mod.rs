@@ -29,6 +29,7 @@ pub mod handover;
 pub mod hold_dir;
 mod hostile;
 mod instance_keys;
+mod last_answers;
 mod merge;
 mod oddities;
 pub mod offers;

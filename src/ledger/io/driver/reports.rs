@@ -140,7 +140,7 @@ impl LedgerDriver {
 
     /// Updates the group's totals, and adds what each source has just done to the timeline.
     fn report_activity(&mut self, now: UnixMillis) {
-        let Reports { timeline, last, totals, .. } = &mut self.reports;
+        let Reports { timeline, last, totals, stored_at, .. } = &mut self.reports;
         let (leads, is_unread) =
             (self.ledger.role() != LedgerRole::Follows, self.parses_bodies_since.is_none());
         last.retain(|source, _| self.ranking.find(*source).is_some());
@@ -161,6 +161,9 @@ impl LedgerDriver {
                 _ if requests > before.0 => Activity::Standby,
                 _ => Activity::Silent,
             };
+            if matches!(activity, Activity::Filled | Activity::Stored) {
+                *stored_at = Some(now);
+            }
             if !timeline.has(&source.name_without_port, activity, now) {
                 Arc::make_mut(timeline).add(&source.name_without_port, activity, now);
             }

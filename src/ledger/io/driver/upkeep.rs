@@ -469,6 +469,7 @@ impl LedgerDriver {
             counts: counts.collect(),
             survey: self.reports.survey.clone(),
             totals: self.reports.totals,
+            stored_at: self.reports.stored_at,
             filled: self.reports.filled.clone(),
             timeline: self.reports.timeline.clone(),
             handovers: under_way,
