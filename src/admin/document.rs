@@ -16,6 +16,7 @@ use crate::incidents::shown::ShownIncident;
 pub struct Status {
     pub version: String,
     pub now: i64,
+    pub zone: Zone,
     pub up: u64,
     pub ready: bool,
     pub verdict: Mark,
@@ -36,6 +37,16 @@ pub struct Status {
     pub cluster: Option<Cluster>,
     pub config: Config,
     pub cores: Vec<Core>,
+}
+
+/// The node's time zone at present, in which its texts and its log have their times.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Zone {
+    /// An abbreviation, such as `CET`.
+    pub name: String,
+    /// The time by which it is ahead of UTC.
+    pub offset: i64,
 }
 
 /// A verdict, or a badge of a group.

@@ -3,11 +3,13 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+use jiff::tz::TimeZone;
+
 use crate::admin::overview::Overview;
 use crate::admin::state::{AdminState, json_text, lossy_text, without_default_group};
 use crate::admin::summary::Summary;
 use crate::admin::{completeness, document, health, losses, marks, repair_offer};
-use crate::base::time::Millis;
+use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::all::unready_reasons;
 use crate::diagnosis::losses::is_repairable;
 use crate::diagnosis::snapshot::{ListedLoss, Seat, Snapshot, Source, Storage, WaitingSender};
@@ -68,6 +70,7 @@ fn status(
     document::Status {
         version: env!("CARGO_PKG_VERSION").into(),
         now: time.unix_now.0,
+        zone: zone_json(time.unix_now),
         up: time.now.0,
         ready: unready_reasons(snapshot).is_empty(),
         verdict: verdict(&open, past).into(),
@@ -91,6 +94,12 @@ fn status(
         groups: groups_json(overview, &open, &losses),
         losses: listed().map(loss_json).collect(),
     }
+}
+
+fn zone_json(now: UnixMillis) -> document::Zone {
+    let now = now.timestamp().to_zoned_datetime(TimeZone::system());
+    let offset = 1000 * i64::from(now.offset().seconds());
+    document::Zone { name: now.strftime("%Z").to_string(), offset }
 }
 
 fn groups_json(
@@ -310,7 +319,6 @@ fn why_standby(source: &Source, seat: &Seat, snapshot: &Snapshot) -> &'static st
 mod tests {
     use super::*;
     use crate::admin::snapshot;
-    use crate::base::time::UnixMillis;
     use crate::election::group_state::GroupRegistry;
     use crate::election::group_view::Event;
     use crate::election::promotion::WantedSource;

@@ -121,9 +121,10 @@ fn write_lines(received: &Receiver<LogEntry>) {
 
 const TIME_FORMAT: &str = "%Y/%m/%d %H:%M:%S";
 
-/// Formats a moment as the log does, so that an operator can find it there.
+/// Formats a moment as the log does, so that an operator can find it there, and names the zone.
 pub fn local_time(at: UnixMillis) -> String {
-    at.timestamp().to_zoned_datetime(TimeZone::system()).strftime(TIME_FORMAT).to_string()
+    let at = at.timestamp().to_zoned_datetime(TimeZone::system());
+    format!("{} {}", at.strftime(TIME_FORMAT), at.strftime("%Z"))
 }
 
 /// Formats a line of the log, with its line end.

@@ -127,6 +127,10 @@ impl Browser {
         self.devtools("Emulation.setEmulatedMedia", &json!({ "features": features }));
     }
 
+    pub fn set_zone(&self, zone: &str) {
+        self.devtools("Emulation.setTimezoneOverride", &json!({ "timezoneId": zone }));
+    }
+
     /// Saves the visible part of the page as a PNG.
     pub fn screenshot(&self, path: &PathBuf) {
         let coded = ask(self.address, "GET", &self.path("/screenshot"), &Value::Null);

@@ -72,7 +72,7 @@ pub fn empty() -> Value {
         "version": env!("CARGO_PKG_VERSION"), "now": now_ms(), "up": 1000, "ready": true, "wrong": [], "groups": [],
         "verdict": mark("well", "all is well"), "losses": [], "missing": mark("well", "No loss is known"), "trial": false,
         "samples": { "received": 0, "text": "No samples are counted yet." }, "filled": { "most": [], "text": "" },
-        "incidents": [], "health": { "replicas": [], "replicas_up": 0, "replicas_down": 0, "storages": [], "nodes": [] },
+        "zone": { "name": "UTC", "offset": 0 }, "incidents": [], "health": { "replicas": [], "replicas_up": 0, "replicas_down": 0, "storages": [], "nodes": [] },
         "handovers": [], "endpoints": [], "hold": { "bytes": 0, "limit": 1 }, "cluster": null, "cores": [],
     })
 }

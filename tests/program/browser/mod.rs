@@ -335,6 +335,22 @@ fn nothing_sticks_out_on_a_phone() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
+fn times_are_in_the_nodes_zone_and_say_what_began_then() {
+    let mut document = scene::document(1);
+    // 2027-01-15 08:00:00 UTC.
+    document["now"] = 1_800_000_000_000_i64.into();
+    document["health"]["replicas"][0]["since"] = document["now"].clone();
+    document["zone"] = json!({ "name": "IST", "offset": 19_800_000 });
+    let fake = Fake::start(document);
+    let browser = Browser::start(&fresh_dir("browser-zone"));
+    browser.set_zone("America/New_York");
+    browser.open(&fake.url());
+    browser.until_text("up since 13:30:00 IST");
+    browser.until("document.querySelector('#about').textContent.endsWith('13:30:00 IST')");
+}
+
+#[test]
 #[ignore = "a tool, and no test: it saves pictures of the page in $HIGHLANDER_SCREENS"]
 fn take_pictures() {
     let dir = PathBuf::from(std::env::var_os("HIGHLANDER_SCREENS").expect("it names a folder"));
