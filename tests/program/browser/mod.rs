@@ -351,6 +351,28 @@ fn times_are_in_the_nodes_zone_and_say_what_began_then() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
+fn a_long_name_keeps_its_end_on_a_phone() {
+    let name = "prometheus_kube_prometheus_stack_production_eu_central_1_replica_0";
+    let text = scene::document(4).to_string();
+    let text = ["prom-fra", "batch"].iter().fold(text, |text, it| text.replace(it, name));
+    let fake = Fake::start(text.parse().expect("it is still JSON"));
+    let browser = Browser::start(&fresh_dir("browser-long"));
+    browser.resize(390, 4000);
+    browser.open(&fake.url());
+    browser.until_text("its weight is smaller");
+    let cut = "const texts = [...document.querySelectorAll('main *')].filter((it) =>
+            !it.children.length && it.textContent.includes(arguments[0]) && it.checkVisibility());
+        const isCut = (it) => {
+            const range = document.createRange();
+            range.selectNodeContents(it);
+            return range.getBoundingClientRect().right > it.closest('.sheet').getBoundingClientRect().right;
+        };
+        return [texts.length > 10, texts.filter(isCut).map((it) => it.textContent)]";
+    assert_eq!(browser.run_with(cut, &json!([name])), json!([true, []]));
+}
+
+#[test]
 #[ignore = "a tool, and no test: it saves pictures of the page in $HIGHLANDER_SCREENS"]
 fn take_pictures() {
     let dir = PathBuf::from(std::env::var_os("HIGHLANDER_SCREENS").expect("it names a folder"));
