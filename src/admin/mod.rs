@@ -78,6 +78,11 @@ use stream::AdminStream;
 const INDEX: &str =
     "highlander\n\n/status\n/api/v1/status\n/api/v1/explain\n/metrics\n/-/healthy\n/-/ready\n";
 
+const LOGIN_NEEDED: &str = "a name and a password are needed\n";
+
+/// The status page names its origin in this header, since a browser sends no `Origin` with a GET.
+const PAGE_HEADER: &str = "highlander-page";
+
 /// How long a request waits for the node to start. Most starts take less, and a probe allows a
 /// second.
 const STARTUP_WAIT: Duration = Duration::from_millis(500);
@@ -280,11 +285,19 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
         };
         let page = match who {
             None => answer_stranger(&request, server),
-            Some(_) if request.is_command() && !is_local && !rules.requires_identity => Page::text(
-                PageStatus::Forbidden,
-                "commands from another machine need a login. Run this on the node's machine, or add users to --admin-web-config\n",
-            ),
-            Some(who) => answer(&request, server, &who, from),
+            Some(who) => match command_refusal(&request, &who, is_local || rules.requires_identity)
+            {
+                Some(why) if request.is_command() => {
+                    Page::text(PageStatus::Forbidden, &format!("{why}\n"))
+                }
+                // The status page then offers no command.
+                Some(why) if request.is_from_page => {
+                    let mut page = answer(&request, server, &who, from);
+                    page.headers += &format!("Highlander-Commands-Refused: {why}\r\n");
+                    page
+                }
+                Some(_) | None => answer(&request, server, &who, from),
+            },
         };
         let body: &[u8] = if request.is_head { &[] } else { &page.body };
         stream.write_response(&page.head(persistence, date()), body)?;
@@ -315,6 +328,8 @@ struct AdminRequest {
     has_body: bool,
     /// The kind of web page that made a browser send this request, for CSRF protection.
     origin: PageOrigin,
+    /// The status page's script has sent it.
+    is_from_page: bool,
     wants_html: bool,
     /// Bytes of head and body; `None` if the body is too long.
     head_and_body_bytes: Option<usize>,
@@ -345,6 +360,7 @@ fn read_request(head: &Head<'_>) -> AdminRequest {
         is_post: head.method == "POST",
         has_body: head.framing != Framing::Length(0),
         origin: PageOrigin::of(head),
+        is_from_page: header(head, PAGE_HEADER).is_some(),
         wants_html: wants_html(head.headers),
         head_and_body_bytes: body.map(|body| head.bytes + body),
         persistence: if stays { head.persistence } else { Persistence::Close },
@@ -373,7 +389,9 @@ enum PageOrigin {
 
 impl PageOrigin {
     fn of(head: &Head<'_>) -> PageOrigin {
-        let Some(origin) = header(head, "origin") else { return PageOrigin::None };
+        let Some(origin) = header(head, "origin").or(header(head, PAGE_HEADER)) else {
+            return PageOrigin::None;
+        };
         let schemes: [&[u8]; 2] = [b"http://", b"https://"];
         let host = schemes.iter().find_map(|scheme| origin.strip_prefix(*scheme));
         let Some(host) = host.filter(|host| Some(*host) == header(head, "host")) else {
@@ -391,6 +409,20 @@ impl PageOrigin {
     }
 }
 
+/// Says why a client may send no commands. `is_known` means that it is on this machine, or has proved who it is.
+fn command_refusal(request: &AdminRequest, who: &Login, is_known: bool) -> Option<&'static str> {
+    match (request.origin, who) {
+        _ if !is_known => Some(
+            "commands from another machine need a login. Run this on the node's machine, or add users to --admin-web-config",
+        ),
+        (PageOrigin::Foreign, _) => Some("refused: the request comes from another site's page"),
+        (PageOrigin::Name, Login::Anonymous) => Some(
+            "commands from a browser need a login when the page is opened by a host name. Open it by its IP address, or add users to --admin-web-config",
+        ),
+        (PageOrigin::None | PageOrigin::Address | PageOrigin::Name, _) => None,
+    }
+}
+
 /// Answers a probe, which has no password, without the reasons: they name tenants and addresses.
 fn answer_stranger(request: &AdminRequest, server: &AdminServer) -> Page {
     let state = server.node.get().map(|it| &it.state);
@@ -402,7 +434,9 @@ fn answer_stranger(request: &AdminRequest, server: &AdminServer) -> Page {
             (b"/-/ready", true) => {
                 ("ready", state.is_some_and(|it| it.unready_reasons().is_empty()))
             }
-            _ => return Page::text(PageStatus::Unauthorized, "a name and a password are needed\n"),
+            // After a 401 the browser would keep the page waiting, while it asks for a password.
+            _ if request.is_from_page => return Page::text(PageStatus::Forbidden, LOGIN_NEEDED),
+            _ => return Page::text(PageStatus::Unauthorized, LOGIN_NEEDED),
         };
     match is_so {
         true => Page::text(PageStatus::Ok, &format!("{word}\n")),
@@ -424,7 +458,7 @@ fn answer(request: &AdminRequest, server: &AdminServer, who: &Login, from: Socke
     }
 }
 
-/// Runs an operator's action, after checking the method and the request's origin.
+/// Runs an operator's action, after checking the method.
 fn answer_action(
     action: Action,
     request: &AdminRequest,
@@ -442,20 +476,7 @@ fn answer_action(
             "put the arguments into the URL's query; the body is not read\n",
         );
     }
-    match (request.origin, who) {
-        (PageOrigin::Foreign, _) => Page::text(
-            PageStatus::Forbidden,
-            "refused: the request comes from another site's page\n",
-        ),
-        (PageOrigin::Name, Login::Anonymous) => Page::text(
-            PageStatus::Forbidden,
-            "commands from a browser need a login when the page is opened by a host name. Open it by its IP address, or add users to --admin-web-config\n",
-        ),
-        (PageOrigin::None | PageOrigin::Address | PageOrigin::Name, who) => {
-            let who = who.describe(from);
-            actions::run_action(action, &request.target, &node.state, &node.reload, &who)
-        }
-    }
+    actions::run_action(action, &request.target, &node.state, &node.reload, &who.describe(from))
 }
 
 fn answer_page(request: &AdminRequest, server: &AdminServer, state: &AdminState) -> Page {

@@ -58,7 +58,7 @@ fn answer(got: &Got, document: &str) -> Page {
     match target.split('?').next().unwrap_or_default() {
         "/" => status_page::page(),
         "/status" => Page::ok("application/json", document.to_owned()),
-        "/-/promote" => json(&json!({ "message": "<b>it</b> has the seat" })),
+        "/-/pin" => json(&json!({ "message": "<b>it</b> has the seat" })),
         _ => Page {
             status: PageStatus::NotFound,
             ..json(&json!({ "error": "there is no such source" }))

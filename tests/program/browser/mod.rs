@@ -18,6 +18,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::program::fresh_dir;
+use crate::proxy::admin::with_admin_and;
+use crate::support::Endpoint;
 use driver::Browser;
 use fake::Fake;
 use stage::Stage;
@@ -64,7 +66,7 @@ fn a_failover_is_seen_as_it_happens_and_that_the_node_is_gone_too() {
     browser.assert_no_errors();
     stage.kill();
     browser.until_text("This node does not answer any more.");
-    browser.until_text("It was last heard at ");
+    browser.until_text("Its last status came at ");
     assert!(browser.holds("window.isTheSame"), "the page was loaded anew");
 }
 
@@ -117,7 +119,7 @@ fn a_click_on_promote_asks_first_and_then_the_source_is_promoted() {
     browser.until(&format!("{PROMOTED} === 'alpha'"));
     let _other = stage.source("acme", "metrics", "beta", 50);
     browser.until("document.querySelectorAll('#groups tbody tr').length === 2");
-    click_promote(&browser);
+    click_standby(&browser);
     browser.until_text("Promote beta in metrics, tenant acme?");
     let asked = "performance.getEntriesByType('resource').filter((it) => it.name.includes('/-/'))";
     assert_eq!(
@@ -149,10 +151,10 @@ fn an_action_is_sent_as_a_post_with_encoded_names_and_its_answer_is_shown_as_tex
     browser.open(&fake.url());
     browser.until(&format!("{PROMOTED} === 'a'"));
     browser.until_text("a is heavier");
-    click_promote(&browser);
+    click_standby(&browser);
     browser.click("#ask-no");
     assert_eq!(fake.actions(), Vec::<String>::new());
-    click_promote(&browser);
+    click_standby(&browser);
     browser.click("#ask-yes");
     browser.until_text("<b>it</b> has the seat");
     browser.click("#ask-no");
@@ -164,7 +166,7 @@ fn an_action_is_sent_as_a_post_with_encoded_names_and_its_answer_is_shown_as_tex
     let coded = coded.replace("%20", "+");
     let actions = fake.actions();
     let expected =
-        [format!("POST /-/promote?{names}&source={coded} "), format!("POST /-/unpin?{names} ")];
+        [format!("POST /-/pin?{names}&source={coded} "), format!("POST /-/unpin?{names} ")];
     assert_eq!(actions.len(), 2, "{actions:#?}");
     for (action, expected) in actions.iter().zip(expected) {
         assert!(action.starts_with(&expected), "{expected} in {action}");
@@ -279,7 +281,7 @@ fn a_row_stays_the_same_element_while_its_figures_change() {
     browser.open(&fake.url());
     browser.until_text("group-002");
     browser.run(
-        "document.querySelector('.group:nth-child(2) .do button').focus();
+        "document.querySelector('.group:nth-child(2) .do button:not([hidden])').focus();
         window.wasFocused = document.activeElement",
     );
     let mut next = fake::many(4, 9);
@@ -328,7 +330,7 @@ fn nothing_sticks_out_on_a_phone() {
     browser.open(&fake.url());
     browser.until_text("its weight is smaller");
     assert_no_sideways(&browser);
-    click_promote(&browser);
+    click_standby(&browser);
     browser.until("document.querySelector('#ask').open");
     assert_no_sideways(&browser);
     browser.assert_no_errors();
@@ -373,6 +375,52 @@ fn a_long_name_keeps_its_end_on_a_phone() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
+fn promote_is_offered_only_where_the_node_would_take_it() {
+    let group = |name, weight_of_a, silence_of_a, is_pinned: bool| {
+        let a = fake::source("a", weight_of_a, Some("it waits"), silence_of_a);
+        let others = [fake::source("b", 10, None, 0), fake::source("c", 10, Some("it waits"), 0)];
+        let mut group = fake::group("", name, "b", [a].into_iter().chain(others).collect());
+        group["pinned"] = is_pinned.into();
+        group
+    };
+    let mut document = fake::empty();
+    document["groups"] = json!([
+        group("outweighed", 50, 0, false),
+        group("alone", 50, 60_000, false),
+        group("pinned", 10, 0, true)
+    ]);
+    let fake = Fake::start(document);
+    let browser = Browser::start(&fresh_dir("browser-offers"));
+    browser.open(&fake.url());
+    browser.until_text("outweighed");
+    let offers = "return [...document.querySelectorAll('.do button:first-child:not([hidden])')]
+        .map((it) => it.ariaLabel)";
+    assert_eq!(browser.run(offers), json!(["promote a in outweighed", "promote c in alone"]));
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
+fn a_login_in_the_url_works_and_a_changed_password_is_named() {
+    let dir = fresh_dir("browser-login");
+    let web = dir.join("web.yml");
+    let set_password = |password| {
+        let hash = bcrypt::hash(password, 4).expect("a valid cost");
+        std::fs::write(&web, format!("basic_auth_users:\n  ann: {hash}\n")).expect("a new file");
+    };
+    set_password("old");
+    let endpoint = Endpoint::storage();
+    let proxy =
+        with_admin_and(&endpoint, |cli| cli.admin_web_config = Some(web.display().to_string()));
+    let browser = Browser::start(&dir);
+    let admin = proxy.running.admin_address().expect("there is one");
+    browser.open(&format!("http://ann:old@{admin}/"));
+    browser.until_text("Waiting for the first sender");
+    set_password("new");
+    browser.until_text("no longer accepts your login");
+}
+
+#[test]
 #[ignore = "a tool, and no test: it saves pictures of the page in $HIGHLANDER_SCREENS"]
 fn take_pictures() {
     let dir = PathBuf::from(std::env::var_os("HIGHLANDER_SCREENS").expect("it names a folder"));
@@ -398,11 +446,12 @@ fn take_pictures() {
     browser.assert_no_errors();
 }
 
-fn click_promote(browser: &Browser) {
+/// Clicks the first button that a standby has: Promote, or else Pin.
+fn click_standby(browser: &Browser) {
     // A group below the window is laid out only when it comes into view.
     browser.run("document.querySelector('.group').scrollIntoView()");
     browser.until("document.querySelector('#groups tbody tr').checkVisibility({ contentVisibilityAuto: true })");
-    browser.click("#groups tbody tr:not(.on) .do button");
+    browser.click("#groups tbody tr:not(.on) .do button:not([hidden])");
 }
 
 fn assert_no_sideways(browser: &Browser) {

@@ -25,6 +25,21 @@ fn asked(user: &str, request: &str) -> String {
 }
 
 #[test]
+fn the_status_page_is_told_if_its_commands_would_be_refused() {
+    let endpoint = Endpoint::storage();
+    let proxy = with_admin_and(&endpoint, |_| {});
+    for (host, is_refused) in [("127.0.0.1:1", false), ("node.example", true)] {
+        let request = format!(
+            "GET /status HTTP/1.1\r\nHost: {host}\r\nHighlander-Page: http://{host}\r\n\r\n"
+        );
+        let answer = admin(&proxy).ask(request.as_bytes());
+        let is_told =
+            answer.head.contains("\r\nHighlander-Commands-Refused: commands from a browser");
+        assert_eq!((answer.status, is_told), (200, is_refused), "{}", answer.head);
+    }
+}
+
+#[test]
 fn only_users_see_and_steer_and_what_they_steer_bears_their_name() {
     let (authority, endpoint) = (Authority::new(), Endpoint::storage());
     let hash = bcrypt::hash("secret", 4).expect("a hash");
