@@ -81,6 +81,15 @@ fn replicas_down(open: &[ShownIncident]) -> Vec<Component> {
     down.map(|it| Component::unwell("down", it)).collect()
 }
 
+/// Lists the pinned replicas of the groups that this node leads.
+pub fn pins(snapshot: &Snapshot) -> Vec<Component> {
+    let pins = snapshot.seats.iter().filter(|it| it.is_pinned).filter_map(|seat| {
+        let (tenant, group) = seat.name.labels();
+        Some(Component { tenant, group, ..Component::up(&seat.promoted_source()?.name, None, "") })
+    });
+    pins.collect()
+}
+
 /// Lists the replicas of the whole cluster, those that are down first.
 pub fn replicas<'r>(
     reports: impl Iterator<Item = &'r Report>,

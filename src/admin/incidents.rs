@@ -12,6 +12,7 @@ use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 use crate::admin::snapshot;
 use crate::admin::state::{AdminState, without_default_group};
 use crate::diagnosis::snapshot::Snapshot;
+use crate::diagnosis::words::describe_group;
 use crate::diagnosis::{all, node};
 use crate::incidents::finding::Finding;
 use crate::incidents::kind::{Kind, Severity};
@@ -34,7 +35,10 @@ impl IncidentThread {
             while stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
                 drop(state.look());
             }
-            drop(state.look());
+            for seat in state.look().1.seats.iter().filter(|it| it.is_pinned) {
+                let group = describe_group(&seat.name);
+                state.log.warn(&format!("the pin in {group} ends with this process"));
+            }
         })?;
         Ok(IncidentThread { stop, thread })
     }

@@ -100,6 +100,7 @@ impl Overview {
             replicas_up,
             replicas_down: of_kind(Kind::LostStandby).count() as u64,
             storages: health::reported_storages(snapshot, ended),
+            pins: health::pins(snapshot),
             began: Some(snapshot.process.began_at.0),
         }
     }

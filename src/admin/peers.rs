@@ -14,8 +14,9 @@ use crate::admin::document::Component;
 use crate::admin::report::Report;
 use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::time::{Millis, UnixMillis};
-use crate::diagnosis::snapshot::{Cluster, Departure, InheritedOutage};
+use crate::diagnosis::snapshot::{Cluster, Departure, InheritedOutage, ReportedPin};
 use crate::diagnosis::storage::is_outage;
+use crate::election::source::GroupName;
 use crate::incidents::kind::Kind;
 
 /// The interval at which a node sends its status report to the other nodes.
@@ -23,12 +24,13 @@ pub const REPORT_EVERY: Millis = Millis(2_000);
 /// A node that has sent no report for this long is hung.
 const REPORT_TIMEOUT: Millis = Millis(5 * REPORT_EVERY.0);
 /// The keys of a report's lists. At most `ITEMS_MAX` items of each are sent.
-const REPORT_LIST_KEYS: [&str; 6] = ["faults", "targets", "notes", "news", "replicas", "storages"];
+const REPORT_LIST_KEYS: [&str; 7] =
+    ["faults", "targets", "notes", "news", "replicas", "storages", "pins"];
 /// Limit on the items of each list in a report, such as its faults.
 pub const ITEMS_MAX: usize = 32;
 /// Limit on remembered departed nodes; more than any cluster has.
 const DEPARTED_PEERS_MAX: usize = 256;
-/// Limit on remembered replicas. A report lists a dozen at most.
+/// Limit on remembered replicas, and on pins. A report lists at most half as many.
 const REPLICAS_MAX: usize = 64;
 /// After a takeover, a replica that has stayed up reaches the new leader within this time.
 const TAKEOVER_MAX: Millis = Millis(90_000);
@@ -49,6 +51,8 @@ pub struct Peers {
     /// The replicas that other nodes have reported as up, each with the time of the last such
     /// report. Oldest first.
     replicas: Vec<(Component, Millis)>,
+    /// The last pin that another node has reported for each group. Oldest first.
+    pins: Vec<ReportedPin>,
 }
 
 /// The parts of one live node's status report that have arrived so far.
@@ -138,10 +142,13 @@ impl Peers {
         let list = REPORT_LIST_KEYS.iter().position(|it| piece["list"] == *it);
         match list.zip(piece["at"].as_u64().filter(|at| *at < ITEMS_MAX as u64)) {
             Some((list, at)) => {
-                let is_replica = REPORT_LIST_KEYS[list] == "replicas";
-                let replica = is_replica.then(|| Component::deserialize(&piece["item"]).ok());
-                member.items[list].insert(at, piece["item"].take());
-                replica.flatten().into_iter().for_each(|it| self.on_replica(it, now));
+                let component = || Component::deserialize(&piece["item"]).ok();
+                member.items[list].insert(at, piece["item"].clone());
+                match REPORT_LIST_KEYS[list] {
+                    "replicas" => component().into_iter().for_each(|it| self.on_replica(it, now)),
+                    "pins" => component().into_iter().for_each(|it| self.on_pin(it, now)),
+                    _ => {}
+                }
             }
             None if piece["head"].is_object() => {
                 if piece["head"]["ending"] == true {
@@ -157,6 +164,14 @@ impl Peers {
         self.replicas.retain(|it| !it.0.is_same_as(&replica));
         self.replicas.push((replica, now));
         self.replicas.drain(..self.replicas.len().saturating_sub(REPLICAS_MAX));
+    }
+
+    fn on_pin(&mut self, Component { name, tenant, group, .. }: Component, now: Millis) {
+        let pin =
+            ReportedPin { group: GroupName::of_labels(&(tenant, group)), replica: name, at: now };
+        self.pins.retain(|it| it.group != pin.group);
+        self.pins.push(pin);
+        self.pins.drain(..self.pins.len().saturating_sub(REPLICAS_MAX));
     }
 
     /// Returns since when a former leader had a replica as up, unless the replica has been down since.
@@ -194,6 +209,7 @@ impl Peers {
             last_ending_at: self.last_ending_at,
             gone: self.gone.clone(),
             inherited_outages: self.inherited_outages.clone(),
+            pins: self.pins.clone(),
             has_outage: self.reports(now).iter().any(|(_, it)| !outages(it).is_empty()),
         }
     }

@@ -138,6 +138,7 @@ fn group_json(
         NodeRole::Mirror => ("another", None),
         NodeRole::LeaderGone | NodeRole::LeaderUnknown => ("nobody", None),
     };
+    let is_followed = !seat.is_led() && !seat.is_leaderless();
     let leader = other_listeners.iter().find(|it| Some(it.listen) == relayed_to);
     let wish = seat.wish.map(|(wanted, since)| document::Wish {
         source: seat.source(wanted.source).map(|it| it.name.to_string()),
@@ -155,7 +156,8 @@ fn group_json(
         stage: if seat.failover.is_some() { "open" } else { "steady" }.into(),
         promoted: seat.promoted_source().map(|it| it.name.to_string()),
         promoted_delay: seat.promoted_delay(time.now).0,
-        pinned: seat.is_pinned,
+        pinned: seat.is_pinned
+            || is_followed && snapshot.cluster.pin_at(&seat.name, time.now).is_some(),
         wish,
         low_mark: seat.low_mark.map(|low| low.0),
         series: seat.parent.is_none().then_some(seat.ledger.series),

@@ -121,14 +121,16 @@ fn history(Status { incidents, handovers: all, now, .. }: &Status, out: &mut Str
     handovers(all, *now, out);
 }
 
-/// Appends the groups, the worst first. Of many, those without a problem are only counted.
+/// Appends the groups, the worst first. Of many, those without a problem or a pin are only counted.
 fn groups(all: &[Group], now: i64, shows_all: bool, out: &mut String) {
     let severity = |it: &Group| it.marks.first().map(|it| it.severity);
     let mut groups = Vec::from_iter(all);
-    groups.sort_by_key(|it| Reverse(severity(it)));
+    let is_notable = |it: &Group| it.pinned || severity(it) > Some(Severity::Note);
+    groups.sort_by_key(|it| Reverse((is_notable(it), severity(it))));
     let unwell = all.iter().filter(|it| severity(it) > Some(Severity::Note)).count();
     if !shows_all && all.len() > GROUPS_SHOWN {
-        groups.truncate(unwell.min(GROUPS_SHOWN));
+        groups.retain(|it| is_notable(it));
+        groups.truncate(GROUPS_SHOWN);
     }
     groups.iter().for_each(|it| group(it, now, out));
     if groups.iter().flat_map(|it| &it.last_hour).any(|it| !it.sources.is_empty()) {
@@ -136,9 +138,13 @@ fn groups(all: &[Group], now: i64, shows_all: bool, out: &mut String) {
     }
     if groups.len() < all.len() {
         let (count, well) = (counted(all.len() as u64, "group"), all.len() - unwell);
+        let pinned = match all.iter().filter(|it| it.pinned).count() {
+            0 => String::new(),
+            count => format!(", {count} pinned"),
+        };
         let _ = writeln!(
             out,
-            "\n{count}: {unwell} with a problem, {well} well. Add --all to see each."
+            "\n{count}: {unwell} with a problem, {well} well{pinned}. Add --all to see each."
         );
     }
 }
@@ -481,6 +487,17 @@ buffered: 1.0 MiB of 512.0 MiB
         };
         assert_eq!(heading("us").as_deref(), Some("led here, steady"));
         assert_eq!(heading("another").as_deref(), Some("led by another node"));
+    }
+
+    #[test]
+    fn a_pinned_group_is_shown_among_a_hundred() {
+        let mut status = Status { groups: vec![Group::default(); 100], ..Status::default() };
+        (status.groups[70].group, status.groups[70].pinned) = ("held".into(), true);
+        let text = status_text(&status, false, "");
+        assert!(
+            text.contains("'held': led by nobody, pinned") && text.contains("well, 1 pinned"),
+            "{text}"
+        );
     }
 
     #[test]

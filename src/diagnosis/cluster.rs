@@ -1,8 +1,9 @@
 //! Finds the nodes that are missing, and the groups that no node leads.
 
+use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::time::Millis;
 use crate::diagnosis::snapshot::{Cluster, Departure, Snapshot};
-use crate::diagnosis::words::describe_group;
+use crate::diagnosis::words::{describe_group, describe_replicas};
 use crate::election::group_view::NodeRole;
 use crate::incidents::finding::Finding;
 use crate::incidents::kind::{Kind, Severity};
@@ -57,6 +58,22 @@ pub fn failed_copies(found: Finding, failed_at: Millis, cluster: &Cluster) -> Fi
         true => Finding { severity: Severity::Note, ..found.remedy(NORMAL_IN_RESTART) },
         false => found.part_of(CLUSTER),
     }
+}
+
+/// Describes the pins that a group had until this node took it over.
+pub fn ended_pins(snapshot: &Snapshot) -> impl Iterator<Item = String> {
+    let Snapshot { cluster, seats, time, .. } = snapshot;
+    seats.iter().filter(|it| it.is_led() && !it.is_pinned).filter_map(|seat| {
+        let pin = cluster.pin_at(&seat.name, seat.followed_at?)?;
+        (time.now.since(pin.at) < STANDBY_REMEMBERED).then(|| {
+            format!(
+                "in {} the pin of {} ended at about {}, because the leading node changed. The weights decide again",
+                describe_group(&seat.name),
+                describe_replicas([&*pin.replica]),
+                time.local(time.unix_at(pin.at))
+            )
+        })
+    })
 }
 
 /// Describes the nodes that have left, or reports that some have never joined.

@@ -4,7 +4,7 @@ use crate::base::limits::FAULTS_SHOWN_MAX;
 use crate::base::text::{counted, plain};
 use crate::diagnosis::snapshot::{Snapshot, Time};
 use crate::diagnosis::words::describe_group;
-use crate::diagnosis::{discards, replicas, senders};
+use crate::diagnosis::{cluster, discards, replicas, senders};
 use crate::election::source::GroupName;
 use crate::incidents::assumption::{Assumption, Ground};
 
@@ -24,6 +24,7 @@ pub fn all(snapshot: &Snapshot, remarks: Remarks) -> Vec<String> {
     [
         first_few(remarks.assumptions.iter().map(|it| assumption(it, snapshot.time))),
         first_few(remarks.storages.iter().map(|(name, it)| format!("storage '{name}' {it}"))),
+        first_few(cluster::ended_pins(snapshot)),
         first_few(remarks.hold_dir.into_iter()),
         first_few(remarks.odd_settings.into_iter()),
         first_few(snapshot.seats.iter().filter_map(discards::note)),

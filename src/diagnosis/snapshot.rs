@@ -95,6 +95,16 @@ pub struct Cluster {
     pub inherited_outages: Vec<InheritedOutage>,
     /// Another node reports an outage of a storage now.
     pub has_outage: bool,
+    pub pins: Vec<ReportedPin>,
+}
+
+/// A pin that another node had while it led the group.
+#[derive(Clone, Debug)]
+pub struct ReportedPin {
+    pub group: GroupName,
+    pub replica: String,
+    /// The arrival of the last report that had it.
+    pub at: Millis,
 }
 
 #[derive(Clone, Debug)]
@@ -313,6 +323,15 @@ impl Time {
 impl Default for Time {
     fn default() -> Time {
         Time { now: Millis(0), unix_now: UnixMillis(0), format: |at| (at.0 / 1000).to_string() }
+    }
+}
+
+impl Cluster {
+    /// Returns the pin that a group's leader has reported just before `time`, or since.
+    pub fn pin_at(&self, group: &GroupName, time: Millis) -> Option<&ReportedPin> {
+        /// One report may be lost, and a leader's death takes some seconds to show.
+        const REPORTED_WITHIN: Millis = Millis(8_000);
+        self.pins.iter().find(|it| it.group == *group && time.since(it.at) < REPORTED_WITHIN)
     }
 }
 

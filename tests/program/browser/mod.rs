@@ -264,6 +264,13 @@ fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
             &json!([text]),
         )
     };
+    let mut with_pin = fake::many(500, 4);
+    with_pin["groups"][499]["pinned"] = true.into();
+    fake.show(with_pin);
+    browser.until_text("500 · 1 pinned");
+    browser.until("document.querySelector('.group .name').textContent === 'group-499'");
+    filter("pinned");
+    browser.until("document.querySelectorAll('.group').length === 1");
     filter("GROUP-4");
     browser.until("document.querySelectorAll('.group').length === 100");
     filter("group-42");

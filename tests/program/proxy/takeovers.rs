@@ -218,6 +218,19 @@ fn a_replica_is_up_since_the_same_time_after_a_takeover() {
 }
 
 #[test]
+fn each_node_shows_a_pin_and_the_next_leader_says_that_it_has_ended() {
+    let storage = Storage::start(|_| Verdict::take());
+    let [leader, other] = two_nodes(&storage, never_lost);
+    let mut pair = Server::pair(&leader, long_ago_ms());
+    play(&mut pair, 0..1);
+    assert_eq!(leader.ctl(&["pin"]).0, Some(0));
+    until("the other node shows the pin", || other.status()["groups"][0]["pinned"] == true);
+    leader.stop();
+    await_note(&other, "the pin of replica 'a' ended");
+    assert_eq!(other.status()["groups"][0]["pinned"], false);
+}
+
+#[test]
 fn a_leader_that_hands_over_does_not_call_a_silence_resolved() {
     let storage = Storage::start(|_| Verdict::take());
     let [leader, other] = two_nodes(&storage, soon_lost);
