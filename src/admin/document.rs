@@ -149,6 +149,8 @@ pub struct Group {
     pub findings: Vec<Finding>,
     pub last_hour: Option<LastHour>,
     pub sources: Vec<Source>,
+    /// The replicas that are down, and so long that they have left `sources`.
+    pub down: Vec<Component>,
 }
 
 /// An operator's pending request to promote or pin a source.

@@ -76,8 +76,9 @@ pub fn replicas_up(
     (all.len() as u64, if all.len() > REPLICAS_LISTED_MAX { Vec::new() } else { all })
 }
 
-fn replicas_down(open: &[ShownIncident]) -> Vec<Component> {
-    let down = open.iter().filter(|it| it.is_present(Kind::LostStandby) && !it.name.is_empty());
+pub fn replicas_down<'o>(open: impl IntoIterator<Item = &'o ShownIncident>) -> Vec<Component> {
+    let down =
+        open.into_iter().filter(|it| it.is_present(Kind::LostStandby) && !it.name.is_empty());
     down.map(|it| Component::unwell("down", it)).collect()
 }
 

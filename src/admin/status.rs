@@ -121,15 +121,18 @@ fn groups_json(
     let one = |seat: &Seat| {
         let own = losses_of.get(&seat.name.labels()).map_or(&[][..], Vec::as_slice);
         let open = open_of.get(&Some(seat.name.labels())).map_or(&[][..], Vec::as_slice);
-        group_json(overview, seat, marks::of(seat, open, leaderless), &[own, &shared].concat())
+        let mut down = health::replicas_down(open.iter().copied());
+        down.retain(|down| seat.sources.iter().all(|it| *it.name != down.name));
+        let marks = marks::of(seat, open, leaderless);
+        document::Group { marks, down, ..group_json(overview, seat, &[own, &shared].concat()) }
     };
     overview.snapshot.seats.iter().map(one).collect()
 }
 
+/// Renders what the snapshot has of a group. The caller adds what its incidents say.
 fn group_json(
     Overview { snapshot, other_listeners, .. }: &Overview,
     seat: &Seat,
-    marks: Vec<document::Mark>,
     losses: &[&Loss],
 ) -> document::Group {
     let (lead, relayed_to) = match seat.role {
@@ -162,10 +165,10 @@ fn group_json(
         low_mark: seat.low_mark.map(|low| low.0),
         series: seat.parent.is_none().then_some(seat.ledger.series),
         leader_page: leader.map(|it| it.admin.to_string()),
-        marks,
         findings: completeness::findings_json(seat),
         last_hour: seat.parent.is_none().then(last_hour),
         sources: seat.sources.iter().map(|it| source_json(it, seat, snapshot)).collect(),
+        ..document::Group::default()
     }
 }
 

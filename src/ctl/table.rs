@@ -207,8 +207,12 @@ fn group(group: &Group, now: i64, out: &mut String) {
             text(if it.promoted { "promoted" } else { it.why_not.as_deref().unwrap_or_default() }),
         ]
     });
+    let down = group.down.iter().map(|it| {
+        let silence = or_dash(it.since.map(|at| since(now, at)));
+        ["", &text(&it.name), "-", "-", &silence, "-", "-", "-", "down"].map(str::to_owned)
+    });
     let head = ["", "source", "weight", "address", "silent", "behind", "series", "targets", ""];
-    table(head, rows, out);
+    table(head, rows.chain(down), out);
     for finding in &group.findings {
         line("  ", &finding.text, out);
         for it in &finding.targets {
@@ -402,6 +406,7 @@ mod tests {
                 "wish": { "source": "b", "pin": true, "since": 1 },
                 "findings": [{ "text": "'b' has 1 target that 'a' lacks",
                     "targets": [{ "name": "node / h:9100", "why": "unreachable", "since": 70_000 }] }],
+                "down": [{ "name": "c", "since": 10_000 }],
                 "last_hour": { "sources": [{ "name": "b", "cells": "  ..+.==" }], "missing": "     x  " },
                 "sources": [
                     { "name": "a\u{1b}[2J", "weight": 50, "address": "10.0.0.1:9", "promoted": true,
@@ -445,6 +450,7 @@ group 'g': led here, steady, pinned, 'b' is to be promoted and pinned
      source      weight  address     silent  behind  series  targets
   *  a\\u{1b}[2J  50      10.0.0.1:9  0.4s    1.0s    900     3        promoted
      b           5       10.0.0.2:9  1m1s    -       -       -        its weight is smaller
+     c           -       -           1m30s   -       -       -        down
   'b' has 1 target that 'a' lacks
     node / h:9100: unreachable for 30.0s
   last hour  1h ago                                                     now

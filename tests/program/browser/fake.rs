@@ -87,7 +87,7 @@ pub fn group(tenant: &str, name: &str, promoted: &str, sources: Vec<Value>) -> V
     json!({
         "tenant": tenant, "group": name, "lead": "us", "relayed_to": null, "epoch": 3, "stage": "steady",
         "promoted": promoted, "low_mark": now_ms(), "sources": sources, "pinned": false, "wish": null,
-        "marks": [], "findings": [], "last_hour": last_hour(&rows, ""),
+        "down": [], "marks": [], "findings": [], "last_hour": last_hour(&rows, ""),
     })
 }
 

@@ -428,6 +428,25 @@ fn a_login_in_the_url_works_and_a_changed_password_is_named() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
+fn a_dead_replica_stays_in_its_groups_table_and_in_the_filter() {
+    let stage = Stage::with_flags("dead", "--health-expiry-max 3s");
+    let [_alpha, beta] =
+        [("alpha", 50), ("beta", 10)].map(|it| stage.source("", "pair", it.0, it.1));
+    let _other = stage.source("", "lone", "gamma", 1);
+    let browser = Browser::start(&stage.dir);
+    browser.open(&stage.url());
+    // Until then a pause of its own may look like its end.
+    browser.until("seen?.up > 10000 && seen.health.replicas_up === 3");
+    drop(beta);
+    browser.until("seen.groups.every((it) => it.sources.length === 1)");
+    browser.run("$('filter').value = 'beta'; draw()");
+    browser.until("document.querySelectorAll('.group').length === 1");
+    browser.until("/^beta.*down since/.test(document.querySelector('tr.off').textContent)");
+    browser.assert_no_errors();
+}
+
+#[test]
 #[ignore = "a tool, and no test: it saves pictures of the page in $HIGHLANDER_SCREENS"]
 fn take_pictures() {
     let dir = PathBuf::from(std::env::var_os("HIGHLANDER_SCREENS").expect("it names a folder"));

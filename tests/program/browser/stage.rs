@@ -28,13 +28,17 @@ pub struct Stage {
 impl Stage {
     /// Starts everything under the test's name.
     pub fn set(name: &str) -> Stage {
+        Stage::with_flags(name, "")
+    }
+
+    pub fn with_flags(name: &str, flags: &str) -> Stage {
         let dir = fresh_dir(&format!("browser-{name}"));
         let storage = Endpoint::storage();
         let [address, admin] =
             [free_port(), free_port()].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
         let args = format!(
             "--listen {address} --admin {admin} --remote http://{} --health-tick 200ms \
-             --health-expiry 1s --hold-memory 64MiB --cores 2",
+             --health-expiry 1s --hold-memory 64MiB --cores 2 {flags}",
             storage.address
         );
         let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
