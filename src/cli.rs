@@ -134,7 +134,7 @@ admin_command! {
     /// the configuration again (reload). Waits until that is done without losing a sample; exits 0 if it is.
     /// Only skip loses data: it drops the request that holds up a queue, or a group's held samples that
     /// an endpoint refuses, and prints what they were. acknowledge takes past losses out of the headline.
-    /// retire forgets a silent group that is gone for good.
+    /// retire forgets a silent group, or with --source a replica, that is gone for good.
     /// To look only: status, and explain, which says who sends a series and what of it is stored.
     #[argh(subcommand, name = "ctl")]
     Ctl {

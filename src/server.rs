@@ -411,7 +411,7 @@ fn reserved_groups(state: &Option<StateFile>, clock: Clock) -> ReservedPromotion
 /// Has the status miss the groups of the last process, unless they push again.
 fn expect_earlier_groups(state: &Option<StateFile>, context: &LedgerContext, clock: Clock) {
     let known = state.iter().flat_map(StateFile::progress).map(|(name, _)| name.clone());
-    known.for_each(|name| context.groups.on_missed(name, clock.now()));
+    known.for_each(|name| context.groups.on_missed(name, clock.unix_now()));
     expect_silent_groups(context, Moment { now: clock.now(), unix_now: clock.unix_now() });
 }
 

@@ -1,5 +1,5 @@
 //! Actions of operators: promote or pin a source, drain one for maintenance, transfer the lead,
-//! reload, skip a request in a queue or a group's held samples, acknowledge losses, retire a group.
+//! reload, skip a request in a queue or a group's held samples, acknowledge losses, retire a group or a replica.
 //!
 //! The promoted source is not changed here. A request is stored in the group, and
 //! [`crate::proxy::ticker`] carries it out at its next 100 ms tick. No sample is lost, because the
@@ -16,7 +16,7 @@ use crate::admin::state::{AdminState, EndpointQueue, lossy_text, source_name};
 use crate::base::limits::{LOG_LINE_BYTES_MAX, OPERATOR_REQUEST_TIMEOUT};
 use crate::base::text::{counted, shortened};
 use crate::base::time::Millis;
-use crate::diagnosis::words::describe_group;
+use crate::diagnosis::words::{describe_group, describe_replicas};
 use crate::election::group_state::{GroupState, OperatorRequest};
 use crate::election::group_view::{GroupView, HeardSource, NodeRole, PinState};
 use crate::election::promotion::WantedSource;
@@ -50,7 +50,7 @@ pub enum Action {
     Skip,
     /// Takes the listed losses out of the headline.
     Acknowledge,
-    /// Forgets a silent group, which is gone for good.
+    /// Forgets a silent group or a missing replica, which is gone for good.
     Retire,
 }
 
@@ -493,7 +493,7 @@ fn acknowledge(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -
 /// Retires the named group, or else the default one. Only another node may know the group.
 fn retire(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
     if arguments.source.is_some() {
-        return refuse(PageStatus::BadRequest, "only a whole group can be retired");
+        return retire_source(arguments, state, who);
     }
     let [tenant, group] =
         [&arguments.tenant, &arguments.group].map(|it| it.as_deref().unwrap_or_default().into());
@@ -516,6 +516,23 @@ fn retire(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> Act
     state.ledgers.context.losses.retire(name.labels(), state.clock.unix_now());
     state.log.info(&format!("{who} has retired {called}"));
     Ok((PageStatus::Ok, format!("{called} is retired. It will return if a replica pushes again")))
+}
+
+/// Takes a missing replica off its seat's roster.
+fn retire_source(arguments: &ActionArguments<'_>, state: &AdminState, who: &str) -> ActionResult {
+    let (seat, name) = (arguments.find_group(state)?, arguments.source()?);
+    ensure_led(&seat, &seat.view())?;
+    let (roster, place) = (seat.roster(), describe_group(&seat.name));
+    if roster.missing().all(|it| it.0 != name) {
+        let why = match Vec::from_iter(roster.missing().map(|it| it.0)) {
+            missing if missing.is_empty() => format!("no replica is missing in {place}"),
+            missing => format!("{place} misses only {}", describe_replicas(missing)),
+        };
+        return refuse(PageStatus::Conflict, why);
+    }
+    seat.update_roster(|roster| roster.retiring(|it, _| it == name));
+    log_action(state, who, &format!("source '{name}' retired"), &seat.name);
+    Ok((PageStatus::Ok, format!("replica '{name}' is retired. It will count again if it pushes")))
 }
 
 /// Skips in the named group or queue. If neither is named, a queue is meant if there is one.

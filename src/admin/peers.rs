@@ -181,11 +181,6 @@ impl Peers {
         reported.since.filter(|_| live_since.since(*at) < TAKEOVER_MAX)
     }
 
-    /// Returns the start of the living node that has been running for longest.
-    pub fn oldest_began(&self) -> Option<UnixMillis> {
-        self.members.values().filter_map(|it| it.head["began"].as_i64()).min().map(UnixMillis)
-    }
-
     /// Returns the report of each living node that sends any.
     pub fn reports(&self, now: Millis) -> Vec<(SocketAddr, Report)> {
         let fresh =

@@ -54,6 +54,8 @@ struct Reporter {
     loss_catch_up_end_index: usize,
     unsent_facts: Vec<Fact>,
     unsent_destinations: Vec<First>,
+    /// Index of the next absence to resend.
+    next_absence_index: usize,
 }
 
 /// Starts the thread that exchanges status reports with the other nodes. `configured` is the number
@@ -73,6 +75,7 @@ pub fn start(
         loss_catch_up_end_index: 0,
         unsent_facts: Vec::new(),
         unsent_destinations: Vec::new(),
+        next_absence_index: 0,
     };
     let (nudge, nudges) = bounded(1);
     let thread =
@@ -140,9 +143,7 @@ impl Reporter {
         }
         let has_joined = self.peers.on_members(&living, now, unix_now);
         self.state.peers.store(Arc::new(self.peers.clone()));
-        // A leader must not find an absence without the node that has witnessed it.
         let mut values = self.state.ledgers.context.values.all.lock_blocking();
-        values.oldest_peer_began = self.peers.oldest_began();
         facts.into_iter().for_each(|it| values.on_fact(it, now));
         if has_joined {
             values.on_node_joined(now);
@@ -176,7 +177,8 @@ impl Reporter {
         let sent = losses.iter().filter(has_changed).take(ITEMS_MAX).chain(repeated);
         let pieces = sent.map(|loss| json!({ "loss": loss.to_json() }));
         let pieces = pieces.chain(split_report(&overview.report()));
-        for piece in pieces.chain(self.next_destinations()).chain(self.next_facts()) {
+        let pieces = pieces.chain(self.next_destinations()).chain(self.next_facts());
+        for piece in pieces.chain(self.next_absences(since.before(REPORT_EVERY))) {
             // If the queue is full, the piece is left for the next report.
             encode_to_fit(piece)
                 .into_iter()
@@ -193,6 +195,22 @@ impl Reporter {
         }
         let next = unsent.split_off(unsent.len().saturating_sub(DESTINATIONS_PER_REPORT));
         next.chunks(DESTINATIONS_PER_PIECE).map(|it| json!({ "destinations": it })).collect()
+    }
+
+    /// Returns the absences and rosters that have changed since then, and some others in rotation.
+    fn next_absences(&mut self, since: UnixMillis) -> Vec<Value> {
+        let all = Vec::from_iter(
+            self.state.ledgers.context.values.all.lock_blocking().absences.entries(),
+        );
+        let (mut sent, others): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|it| it.1.noted_at >= since.0);
+        sent.truncate(ITEMS_MAX / 2);
+        let from = if self.next_absence_index < others.len() { self.next_absence_index } else { 0 };
+        self.next_absence_index = from + ITEMS_MAX - sent.len();
+        sent.extend(others.into_iter().take(self.next_absence_index).skip(from));
+        sent.into_iter()
+            .map(|(key, entry)| json!({ "sender": Fact::Absence(key, entry) }))
+            .collect()
     }
 
     /// Returns the next of this node's conclusions about senders, which are all sent in rotation.

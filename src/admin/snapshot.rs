@@ -111,7 +111,7 @@ pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Mome
             is_silent_with_group: (first.silence().is_some() || first.silence_began().is_some())
                 && !seat.is_taken_over(),
             has_other_seats: parents.contains(&first.name),
-            lost_standby: seat.lost_standby(),
+            roster: seat.roster(),
             flapping: seat.seat_history().flapping(now),
             replica_notes: Arc::clone(&seat.replica_notes()),
             doubts: context.values.all.lock_blocking().replicas.doubts(&seat.name, now),
@@ -134,7 +134,7 @@ pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Mome
         retirements: retirements.map(|(it, at)| (GroupName::of_labels(&it), at)).collect(),
         time: Time { now, unix_now: at.unix_now, format: local_time },
         seats: groups.values().map(seat).collect(),
-        lost_groups: lost.map(|it| (it.name, it.sources)).collect(),
+        lost_groups: lost.collect(),
         gap_wait: settings.gap_wait,
         failback_delay: settings.failback_delay,
         ..Snapshot::default()

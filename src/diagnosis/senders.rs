@@ -1,22 +1,22 @@
 //! Finds what is wrong with the senders of all groups: which are missing, and which are in doubt.
 
-use crate::base::limits::{SOURCE_MISSED_AFTER, STANDBY_REMEMBERED};
+use crate::base::limits::{CLOCKS_DRIFT_MAX, SOURCE_MISSED_AFTER, STANDBY_REMEMBERED};
+use crate::base::text::shell_word;
 use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::command::ctl_command;
 use crate::diagnosis::replicas;
 use crate::diagnosis::snapshot::{Seat, Snapshot, Source, Time};
 use crate::diagnosis::words::{OF_FIRST_SHARD, describe_group, describe_replicas};
-use crate::election::lost_standby::LostStandby;
+use crate::election::group_state::LostGroup;
 use crate::election::source::{Certainty, GroupName, TargetsFate};
 use crate::incidents::finding::Finding;
 use crate::incidents::kind::{Kind, Severity};
-use crate::incidents::tracker::QUIET;
 use crate::ledger::reports::silent_seats::SilentSeat;
 use crate::sender::doubt::{Doubt, shown};
 
 pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
     let Snapshot { seats, lost_groups, time, .. } = snapshot;
-    let lost = lost_groups.iter().filter_map(|(name, sources)| lost_group(name, sources, *time));
+    let lost = lost_groups.iter().filter_map(|it| lost_group(it, *time));
     let (mut all, mut silent) = (Vec::from_iter(lost), Vec::new());
     for seat in seats {
         let mut own = Vec::new();
@@ -133,12 +133,11 @@ fn unsent(
 }
 
 /// Reports that a group has been forgotten because none of its sources pushes any more.
-fn lost_group(name: &GroupName, sources: &LostStandby, time: Time) -> Option<Finding> {
-    (time.now.since(sources.since) < STANDBY_REMEMBERED).then(|| {
+fn lost_group(LostGroup { name, replicas, since }: &LostGroup, time: Time) -> Option<Finding> {
+    (*since > time.unix_now.before(STANDBY_REMEMBERED)).then(|| {
         let mut text = format!("no replica in {} sends anything", describe_group(name));
-        if !sources.names.is_empty() {
-            text +=
-                &format!(". It had {}", describe_replicas(sources.names.iter().map(|it| &**it)));
+        if !replicas.is_empty() {
+            text += &format!(". It had {}", describe_replicas(replicas.iter().map(|it| &**it)));
         }
         silent(text, Some(name)).in_group(Some(name.labels()))
     })
@@ -167,20 +166,23 @@ fn replicas_down(seat: &Seat, time: Time) -> Vec<Finding> {
         Finding { severity: Severity::Note, since: Some(since), ..found }
     };
     let mut all = Vec::new();
-    for (lost, name) in
-        seat.lost_standby.iter().flat_map(|it| it.names.iter().map(move |name| (it, name)))
-    {
-        // The list is renewed only at the next tick.
-        if heard(name).is_some_and(|it| it > lost.since && time.now.since(it) < QUIET) {
+    let alone_since = seat.roster.alone_since().unwrap_or(time.unix_now);
+    for (name, last_heard) in seat.roster.missing() {
+        // The roster is renewed only at the next tick.
+        if heard(name).is_some_and(|it| {
+            time.unix_at(it) > alone_since.max(last_heard).after(CLOCKS_DRIFT_MAX)
+        }) {
             continue;
         }
-        let since = heard(name).map(|it| time.unix_at(it)).max(lost.last_heard.get(name).copied());
-        let mut found = down(name, since.unwrap_or(time.unix_at(lost.since)));
-        if let Some(promoted) = seat.promoted_source().filter(|it| *it.name != **name) {
+        let mut found = down(name, last_heard);
+        if let Some(promoted) = seat.promoted_source().filter(|it| *it.name != *name) {
             let left = promoted.name.escape_debug();
             found.text += &format!(". Only '{left}' is left, so there is no standby");
-            if lost.age(time.now) >= SOURCE_MISSED_AFTER {
+            if alone_since <= time.unix_now.before(SOURCE_MISSED_AFTER) {
                 found.severity = Severity::Wrong;
+                found.remedy += " If you removed it on purpose, run:";
+                let retire = ctl_command("retire", &seat.name);
+                found.command = Some(format!("{retire} --source {}", shell_word(name)));
             }
         }
         all.push(found);

@@ -12,9 +12,10 @@ use crate::diagnosis::losses::{self, is_repairable};
 use crate::diagnosis::senders;
 use crate::diagnosis::snapshot::*;
 use crate::election::clock_offset::ClockBasis;
+use crate::election::group_state::LostGroup;
 use crate::election::group_view::{Cause, Epoch, NodeRole};
-use crate::election::lost_standby::LostStandby;
 use crate::election::replica_notes::ReplicaNote;
+use crate::election::roster::{Absence, Roster};
 use crate::election::seat_history::SeatFlapping;
 use crate::election::source::{Certainty, GroupName, SourceId, SourceName, TargetsFate, Weight};
 use crate::incidents::finding::Reach;
@@ -97,7 +98,7 @@ fn healthy(now: u64) -> Snapshot {
         silence_began: None,
         is_silent_with_group: false,
         has_other_seats: false,
-        lost_standby: None,
+        roster: Arc::default(),
         flapping: None,
         replica_notes: Arc::default(),
         doubts: Vec::new(),
@@ -229,14 +230,10 @@ impl Snapshot {
 
     /// Loses `b` at this second, five seconds after its last request, and forgets it.
     fn lose_standby(&mut self, at: u64) {
-        let last_heard = [("b".to_owned(), unix(at - 5))].into();
-        let lost = LostStandby {
-            names: vec!["b".into()],
-            since: second(at),
-            last_heard,
-            ..LostStandby::default()
-        };
-        (self.seat().lost_standby, _) = (Some(Arc::new(lost)), self.seat().sources.pop());
+        let absence =
+            Absence { since: unix(at).0, last_heard: [("b".into(), unix(at - 5).0)].into() };
+        self.seat().roster = Arc::new(Roster { absence: Some(absence), ..Roster::default() });
+        self.seat().sources.pop();
     }
 
     /// Lets all replicas push last at second 490, and retires their group at this second.
@@ -412,7 +409,7 @@ const SITUATIONS: &[Situation] = &[
 
     ("a standby restarts", |it| it.lose_standby(NOW - 29), WELL, &["replica 'b'"]),
     ("a standby is gone and forgotten", |it| it.lose_standby(NOW - 30),
-        "replica 'b' in group 'g' is down", &["has sent nothing since 565. Only 'a' is left"]),
+        "replica 'b' in group 'g' is down", &["has sent nothing since 565. Only 'a' is left", "ctl retire --group g --source b --admin"]),
     ("a standby has just returned", |it| { it.lose_standby(NOW - 40); it.seat().sources = healthy(NOW).seat().sources.clone() },
         WELL, &["!incident"]),
     ("all replicas are silent", |it| {
@@ -428,12 +425,11 @@ const SITUATIONS: &[Situation] = &[
         it.ledger().silent_seats.push(shard);
     }, "all replicas of the first shard in group 'g' are silent", &["no replica of the first shard in group 'g' has sent its targets since 490"]),
     ("a group is forgotten", |it| {
-        let lost = LostStandby { names: vec!["a".into(), "b".into()], ..LostStandby::default() };
-        it.lost_groups.push((it.seats.remove(0).name, Arc::new(lost)));
+        it.lost_groups.push(LostGroup { name: it.seats.remove(0).name, replicas: vec!["a".into(), "b".into()], since: unix(0) });
     }, "all replicas in group 'g' are silent", &["It had replicas 'a' and 'b'"]),
     ("a group was forgotten a day ago", |it| {
-        it.lost_groups.push((it.seats.remove(0).name, Arc::default()));
-        it.time.now = STANDBY_REMEMBERED;
+        it.lost_groups.push(LostGroup { name: it.seats.remove(0).name, replicas: Vec::new(), since: unix(0) });
+        it.time.unix_now = unix(0).after(STANDBY_REMEMBERED);
     }, WELL, &[]),
     ("failovers by weight", |it| it.flap(&["a", "b"], Cause::Weight), FLAPS, &["between replicas 'a' and 'b'", "same weight"]),
     ("failovers by lag", |it| it.flap(&["a", "b"], Cause::Lag), FLAPS, &["--max-lag"]),

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, Nanos, UnixMillis};
 use crate::election::clock_offset::ClockBasis;
+use crate::election::group_state::LostGroup;
 use crate::election::group_view::{Epoch, NodeRole};
-use crate::election::lost_standby::LostStandby;
 use crate::election::promotion::WantedSource;
 use crate::election::replica_notes::{Difference, ReplicaNote};
+use crate::election::roster::Roster;
 use crate::election::seat_history::SeatFlapping;
 use crate::election::source::{Certainty, GroupName, SourceId, TargetsFate, Weight};
 use crate::incidents::finding::{Finding, GroupLabels, Reach};
@@ -43,7 +44,7 @@ pub struct Snapshot {
     /// In the order of their names.
     pub seats: Vec<Seat>,
     /// The groups that were forgotten because none of their sources pushes any more.
-    pub lost_groups: Vec<(GroupName, Arc<LostStandby>)>,
+    pub lost_groups: Vec<LostGroup>,
     /// The groups that an operator has retired, and when. An open connection keeps one in `seats`.
     pub retirements: Vec<(GroupName, UnixMillis)>,
     /// The losses of all nodes, the withdrawn ones too. The one that has grown last comes first.
@@ -210,7 +211,7 @@ pub struct Seat {
     /// All seats of the group are silent, and no other seat has taken this one's targets.
     pub is_silent_with_group: bool,
     pub has_other_seats: bool,
-    pub lost_standby: Option<Arc<LostStandby>>,
+    pub roster: Arc<Roster>,
     pub flapping: Option<SeatFlapping>,
     pub replica_notes: Arc<Vec<ReplicaNote>>,
     pub doubts: Vec<Doubt>,

@@ -9,6 +9,8 @@
 //! Proxies in front may close the connection after each request, or after a few idle seconds. A
 //! missing connection then means nothing; `ConnectionHabit` detects such sources.
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::limits::{
     PAUSE_HISTORY_WINDOW, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX, SENDER_IDLE_MIN, TICK_100MS,
     UNUSUAL_PAUSE_MIN,
@@ -33,6 +35,35 @@ impl Expiry {
     /// Returns the longer of the two timeouts.
     pub fn longest(&self) -> Millis {
         self.expiry_max.max(self.expiry)
+    }
+}
+
+/// A source's habits, as the next leader or process needs them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Rhythm {
+    /// The longest usual pause between its requests.
+    pause_ms: u64,
+    /// The idle time after which it closes its connections, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    closes_after_ms: Option<u64>,
+}
+
+impl Rhythm {
+    /// Returns the rhythm to pass on. Each change costs a report and a sync, so a small one is left out.
+    pub fn renewed(known: Option<Rhythm>, found: Option<Rhythm>) -> Option<Rhythm> {
+        let is_near = |(known, found): (Rhythm, Rhythm)| {
+            (known.pause_ms / 2..=known.pause_ms.saturating_add(known.pause_ms / 8))
+                .contains(&found.pause_ms)
+                && known.closes_after_ms.is_some() == found.closes_after_ms.is_some()
+        };
+        if known.zip(found).is_some_and(is_near) { known } else { found.or(known) }
+    }
+
+    /// Returns the silence after which such a source is lost, if it is connected.
+    pub fn timeout(self, expiry: &Expiry) -> Millis {
+        let mut pauses = PauseHistory::default();
+        pauses.resume(self);
+        pauses.pause_based_timeout(expiry)
     }
 }
 
@@ -77,6 +108,8 @@ pub struct PauseHistory {
     last_heard: Millis,
     /// The time of its retries, in which it has shown no pause of its own.
     refused_for: Millis,
+    /// An earlier leader or process has learned the rhythm.
+    is_resumed: bool,
     /// Pauses of the current and the previous observation window.
     pauses: DurationHistogram,
     /// Pauses of the current observation window only.
@@ -159,6 +192,23 @@ impl PauseHistory {
         PauseHistory { first_heard: now, last_heard: now, span_start: now, ..Default::default() }
     }
 
+    /// Continues from the rhythm that another leader or process has learned, unless this one has too.
+    pub fn resume(&mut self, Rhythm { pause_ms, closes_after_ms }: Rhythm) {
+        if !std::mem::replace(&mut self.is_resumed, true) {
+            self.pauses.add_usual(Millis(pause_ms).min(SCRAPE_INTERVAL_MAX));
+            let habit = &mut self.connections.usual_close_after;
+            *habit = habit.or(closes_after_ms.map(Millis));
+        }
+    }
+
+    /// Returns the rhythm, once this process has watched the source for long enough.
+    pub fn learned_rhythm(&self, expiry: &Expiry) -> Option<Rhythm> {
+        (self.observed_duration() >= expiry.expiry_max.after(self.refused_for)).then(|| Rhythm {
+            pause_ms: self.usual().min(SCRAPE_INTERVAL_MAX).0,
+            closes_after_ms: self.connections.usual_close_after.map(|it| it.0),
+        })
+    }
+
     /// Records a source's activity; call this within 100 ms of a change. Returns `presence` corrected for a
     /// source that closes its connections although it is healthy.
     pub fn on_presence(&mut self, now: Millis, presence: Presence) -> Presence {
@@ -239,7 +289,8 @@ impl PauseHistory {
             return None;
         }
         if presence.grace_period > Millis(0) {
-            return Some(presence.grace_period);
+            let inherited = self.is_resumed.then(|| self.pause_based_timeout(expiry));
+            return Some(presence.grace_period.max(inherited.unwrap_or_default()));
         }
         let is_there = presence.connected || presence.may_reconnect;
         let limit = match (is_there || presence.ends_connections, presence.refused) {
@@ -258,9 +309,9 @@ impl PauseHistory {
 
     fn timeout_while_connected(&self, expiry: &Expiry) -> Millis {
         let pause_based_timeout = self.pause_based_timeout(expiry);
-        match self.observed_duration() < expiry.expiry_max.after(self.refused_for) {
-            true => expiry.expiry_max.max(pause_based_timeout),
-            false => pause_based_timeout,
+        match self.is_resumed || self.learned_rhythm(expiry).is_some() {
+            true => pause_based_timeout,
+            false => expiry.expiry_max.max(pause_based_timeout),
         }
     }
 
@@ -278,7 +329,7 @@ impl PauseHistory {
 
     /// Returns the longest usual pause. For a new source every pause counts as usual; later, an
     /// unusually long pause is taken for an outage.
-    fn usual(&self) -> Millis {
+    pub fn usual(&self) -> Millis {
         let pauses = self.rhythm();
         let is_new = self.observed_duration() < pauses.longest.times(4)
             && self.shorter_interval_scrapes < SHORTER_ROUNDS_MIN;
@@ -339,6 +390,21 @@ mod tests {
         // Silence does not make it known.
         pauses.observe(Millis(200_000), Millis(60_000));
         assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(90_000)));
+    }
+
+    #[test]
+    fn the_next_process_knows_a_rhythm_from_the_start() {
+        let expected = Presence { grace_period: Millis(10_000), ..OPEN };
+        for (pause, timeouts) in
+            [(3_000, [6_000, 10_000]), (60_000, [90_000; 2]), (600_000, [750_000; 2])]
+        {
+            let (mut first, mut next) =
+                (PauseHistory::new(Millis(0)), PauseHistory::new(Millis(0)));
+            hear(&mut first, 0, 40 * pause, pause);
+            next.resume(first.learned_rhythm(&EXPIRY).expect("it has been watched"));
+            let found = [OPEN, expected].map(|it| next.lost_after(&it, &EXPIRY));
+            assert_eq!(found, timeouts.map(|it| Some(Millis(it))), "{pause}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::*;
 use crate::base::limits::SOURCES_MAX;
 use crate::election::group_view::{HeardSource, RouteDecision};
+use crate::election::roster::Absence;
 use crate::election::source::Payload;
 
 const AT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
@@ -113,12 +114,9 @@ fn a_group_is_forgotten_only_when_no_source_is_left() {
 fn a_group_that_had_a_standby_is_missed_when_it_is_forgotten_and_until_it_is_back() {
     let is_lost = |groups: GroupRegistry, had_standby: bool| {
         let group = groups.group(&group_name("a")).expect("there is room");
-        let sources = LostStandby {
-            names: vec!["x".into(), "y".into()],
-            since: Millis(1),
-            ..LostStandby::default()
-        };
-        group.set_lost_standby(had_standby.then_some(sources));
+        let absence = Absence { since: 1, last_heard: [("x".into(), 1), ("y".into(), 1)].into() };
+        let absence = had_standby.then_some(absence);
+        group.update_roster(|_| Roster { absence: absence.clone(), ..Roster::default() });
         groups.forget_unused();
         assert!(groups.lost_groups().is_empty(), "it is there");
         groups.forget_unused();

@@ -13,7 +13,8 @@
 //! * [`replica_notes`]: warnings about replicas that differ.
 //! * [`tenant_hints`]: sources whose credentials or URLs differ, which may be two tenants.
 //! * [`refusals`]: requests that were answered 503.
-//! * [`seat_history`], [`lost_standby`]: detect flapping, and the loss of the last standby.
+//! * [`roster`]: the replicas that a seat should have, and which of them are missing.
+//! * [`seat_history`]: detects flapping.
 //!
 //! `PauseHistory::lost_after` in `expiry.rs` computes when a source is lost. `promotion.rs` turns
 //! that into an event, and `GroupView::step` applies the event.
@@ -27,13 +28,13 @@ pub mod group_state;
 pub mod group_view;
 pub mod inherited;
 pub mod io;
-pub mod lost_standby;
 pub mod mirror_state;
 pub mod progress;
 pub mod promotion;
 pub mod refusals;
 pub mod replica_notes;
 pub mod rhythm;
+pub mod roster;
 pub mod seat_history;
 pub mod seats;
 pub mod source;

@@ -112,8 +112,6 @@ pub struct SourceState {
     /// The best of its requests to this process. `None` before the first.
     certainty: AtomicCell<Option<Certainty>>,
     disproof: AtomicCell<Option<Disproof>>,
-    /// The former leader's copies show that it had been pushing until that leader's end.
-    was_live_at_takeover: AtomicBool,
     /// An endpoint has taken some of its samples since the timeline last looked.
     was_accepted: AtomicBool,
     targets_fate: AtomicCell<TargetsFate>,
@@ -232,7 +230,6 @@ impl SourceState {
             is_placed: AtomicBool::new(false),
             certainty: AtomicCell::new(None),
             disproof: AtomicCell::new(None),
-            was_live_at_takeover: AtomicBool::new(false),
             was_accepted: AtomicBool::new(false),
             targets_fate: AtomicCell::new(TargetsFate::Unwatched),
             seat: AtomicU64::new(0),
@@ -606,15 +603,6 @@ impl SourceState {
         self.expected_within.store(silence_max.0, Ordering::Relaxed);
         self.expected_since.store(now.0, Ordering::Relaxed);
         self.bell.ring();
-    }
-
-    pub fn was_live_at_takeover(&self) -> bool {
-        // Relaxed, here and below: the next tick corrects a stale read.
-        self.was_live_at_takeover.load(Ordering::Relaxed)
-    }
-
-    pub fn set_live_at_takeover(&self, was_live: bool) {
-        self.was_live_at_takeover.store(was_live, Ordering::Relaxed);
     }
 
     /// Records that an endpoint has taken samples of this source.

@@ -102,8 +102,7 @@ kinds! {
     NodeGone: "node_gone", "a node" "is down",
         "Start the node again. If you removed it on purpose, this clears in 24 h.";
     LostStandby: "lost_standby", "a replica" "is down",
-        "Check that it is running and can reach Highlander. If you removed it on purpose, this \
-         clears in 24 h.";
+        "Check that it is running and can reach Highlander.";
     NoCopies: "no_copies", "copying to another node" "is failing",
         "Check that the nodes can reach each other's data port.";
     ConfigRefused: "config_refused", "the new configuration" "is invalid",

@@ -1,13 +1,16 @@
-//! Passes a group's [absences](crate::sender::absences) on from each leader to the next.
+//! Keeps a seat's [roster](crate::election::roster), and passes it on from each leader to the next.
 
-use crate::base::limits::{CLOCKS_DRIFT_MAX, STANDBY_REMEMBERED};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::base::limits::{CLOCKS_DRIFT_MAX, RESTART_PROMOTION_GRACE};
 use crate::base::time::{Millis, UnixMillis};
+use crate::election::expiry::Expiry;
 use crate::election::group_state::GroupState;
 use crate::election::group_view::NodeRole;
-use crate::election::lost_standby::LostStandby;
+use crate::election::roster::{Absence, Roster, Sighting};
 use crate::ledger::io::context::{LedgerContext, Moment};
-use crate::sender::absences::{Absence, Absent};
-use crate::sender::facts::Values;
+use crate::sender::absences::Absent;
 
 /// Returns since when a group has been silent, under its leader and those before. `own` is what
 /// this node has found, and `last_request` the last one that has reached this process.
@@ -28,93 +31,99 @@ pub fn continue_silence(
     let is_retired = |since: UnixMillis| {
         context.losses.retirements().iter().any(|(name, at)| *name == key.0 && *at >= since)
     };
-    let noted = values.absences.get(&key, now).and_then(|it| it.absence.as_ref());
+    let noted = values.absences.get(&key, now).and_then(|it| it.roster.alone_since());
     let leads = group.view().role == NodeRole::Leader;
-    let began = noted.map(|it| UnixMillis(it.since)).filter(is_unbroken).or(own.filter(|_| leads));
+    let began = noted.filter(is_unbroken).or(own.filter(|_| leads));
     let began = began.filter(|it| !is_retired(*it) && values.dropped.dropped_at(&key.0).is_none());
     if leads {
         let absence = began.map(|it| Absence { since: it.0, ..Absence::default() });
-        values.absences.note(key, absence, now);
+        values.absences.note(key, &Roster { absence, ..Roster::default() }, now);
     }
     began
 }
 
-/// Exchanges the lost standbys of one seat with the other leaders.
+/// The leader's side of one seat's roster.
 #[derive(Debug, Default)]
-pub struct StandbyExchange {
+pub struct RollCall {
     /// The time of the entry that this leader has last read or written.
     noted_at: Option<i64>,
-    /// The standbys that are no longer missed.
-    cleared: Vec<String>,
+    /// When it took over another's roster, and the live replicas of that which it has not heard yet.
+    adopted_at: Millis,
+    awaited: Vec<String>,
 }
 
-impl StandbyExchange {
-    /// Returns the standbys that another leader has lost, once.
-    pub fn inherit(
+impl RollCall {
+    /// Updates the roster from the seat's sources. Call this on each health tick of a leader.
+    pub fn update(
         &mut self,
-        seat: &GroupState,
+        seat: &Arc<GroupState>,
+        seen: &BTreeMap<&str, Sighting>,
         context: &LedgerContext,
         at: Moment,
-    ) -> Option<LostStandby> {
-        let values = context.values.all.try_lock()?;
-        let entry = values.absences.get(&(seat.name.labels(), Absent::Standbys), at.unix_now)?;
-        (self.noted_at.replace(entry.noted_at) != Some(entry.noted_at)).then_some(())?;
-        let Absence { since, last_heard } = entry.absence.as_ref()?;
-        let age = Millis(at.unix_now.0.saturating_sub(*since).max(0).unsigned_abs());
-        Some(LostStandby {
-            names: last_heard.keys().cloned().collect(),
-            since: at.now.since(age),
-            before_start: age.since(at.now),
-            last_heard: last_heard
-                .iter()
-                .map(|(name, it)| (name.clone(), UnixMillis(*it)))
-                .collect(),
-        })
-    }
-
-    /// Ends an inherited loss after a day, or once all nodes have restarted since. That is the way to
-    /// stop the reports about a standby that was removed on purpose. Returns whether it has ended.
-    pub fn clear_if_old(
-        &mut self,
-        lost: &LostStandby,
-        context: &LedgerContext,
-        at: Moment,
-    ) -> bool {
-        let since = at.unix_now.before(lost.age(at.now));
-        let has_no_witness = |it: &Values| it.oldest_peer_began.is_none_or(|began| began > since);
-        let is_old = lost.before_start > Millis(0)
-            && (lost.age(at.now) >= STANDBY_REMEMBERED
-                || context.values.all.try_lock().is_some_and(|it| has_no_witness(&it)));
-        if is_old {
-            self.cleared.clone_from(&lost.names);
-        }
-        is_old
-    }
-
-    /// Returns whether a standby's loss was ended. The journal may still name it.
-    pub fn has_cleared(&self, name: &str) -> bool {
-        self.cleared.iter().any(|it| it == name)
-    }
-
-    /// Notes the seat's lost standbys for the next leader.
-    pub fn publish(&mut self, seat: &GroupState, context: &LedgerContext, at: Moment) {
+    ) {
+        // The next tick tries again.
         let Some(mut values) = context.values.all.try_lock() else { return };
         let key = (seat.name.labels(), Absent::Standbys);
-        // An entry that has yet to be inherited must not be overwritten.
-        if values
-            .absences
-            .get(&key, at.unix_now)
-            .is_some_and(|it| Some(it.noted_at) != self.noted_at)
-        {
-            return;
+        let entry = values.absences.get(&key, at.unix_now);
+        if let Some(entry) = entry.filter(|it| Some(it.noted_at) != self.noted_at) {
+            // The number of a further seat may have been another shard's.
+            let is_its = seat.parent_group.is_none()
+                || entry.roster.live.is_empty()
+                || entry.roster.names().any(|it| seen.contains_key(it));
+            if is_its {
+                (self.adopted_at, self.awaited) =
+                    (at.now, entry.roster.live.keys().cloned().collect());
+                seat.update_roster(|_| entry.roster.clone());
+            }
         }
-        let absence = seat.lost_standby().map(|lost| {
-            let since = at.unix_now.before(lost.age(at.now));
-            let heard = |name: &String| lost.last_heard.get(name).unwrap_or(&since).0;
-            let last_heard = lost.names.iter().map(|it| (it.clone(), heard(it)));
-            Absence { since: since.0, last_heard: last_heard.collect() }
+        self.awaited.retain(|it| seen.get(&**it) < Some(&Sighting::New));
+        let expiry = context.settings.load().expiry;
+        seat.update_roster(|roster| {
+            let mut seen = seen.clone();
+            for name in roster.names() {
+                let own = seen.get(name).copied();
+                if own < Some(Sighting::New) && has_moved(name, seat, context) {
+                    seen.insert(name, Sighting::NoReplica);
+                } else if own.is_none() {
+                    seen.insert(name, self.sighting_of_unknown(name, roster, &expiry, at));
+                }
+            }
+            if seat.is_taken_over() { Roster::default() } else { roster.step(&seen, at.unix_now) }
         });
-        values.absences.note(key.clone(), absence, at.unix_now);
+        let roster = seat.roster();
+        self.awaited.retain(|it| roster.live.contains_key(it));
+        values.absences.note(key.clone(), &roster, at.unix_now);
         self.noted_at = values.absences.get(&key, at.unix_now).map(|it| it.noted_at);
     }
+
+    /// Judges a listed replica that has no source here.
+    fn sighting_of_unknown(
+        &self,
+        name: &str,
+        roster: &Roster,
+        expiry: &Expiry,
+        at: Moment,
+    ) -> Sighting {
+        let rhythm = roster.live.get(name).copied().flatten();
+        let timeout = rhythm.map_or(expiry.longest(), |it| it.timeout(expiry));
+        match self.awaited.iter().any(|it| it == name) {
+            true if at.now.since(self.adopted_at) < timeout.max(RESTART_PROMOTION_GRACE) => {
+                Sighting::Awaited
+            }
+            true => Sighting::Lost { last_heard: at.unix_at(self.adopted_at) },
+            // It was named after its connection, and is forgotten with that.
+            false => Sighting::Lost { last_heard: at.unix_now },
+        }
+    }
+}
+
+/// Returns whether another seat of the group has a source of this name.
+fn has_moved(
+    name: &str,
+    seat: &Arc<GroupState>,
+    LedgerContext { groups, .. }: &LedgerContext,
+) -> bool {
+    let mut others =
+        groups.seats_of(&groups.first_seat(seat)).into_iter().filter(|it| it.id != seat.id);
+    others.any(|it| it.sources().all.iter().any(|it| *it.name_without_port == *name))
 }

@@ -9,15 +9,15 @@ use crate::election::clock_offset::ClockOffset;
 use crate::election::expiry::{Expiry, PauseHistory, Presence};
 use crate::election::group_state::{GroupState, Naming};
 use crate::election::group_view::{Cause, Epoch, GroupView, NodeRole};
-use crate::election::lost_standby::{LostStandby, StandbyTracker};
 use crate::election::promotion::{Candidate, GroupSnapshot, WantedSource};
+use crate::election::roster::{Roster, Sighting};
 use crate::election::seat_history::{Promotion, SeatHistory};
 use crate::election::source::{Certainty, SourceId};
 use crate::election::source_state::SourceState;
 use crate::election::start::{RULES_WARM_UP, StartWatch};
 use crate::election::thread_settings::ThreadSettings;
 use crate::ledger::io::context::{LedgerContext, Moment};
-use crate::proxy::absence_watch::StandbyExchange;
+use crate::proxy::absence_watch::RollCall;
 use crate::proxy::discard_watch::DiscardWatch;
 use crate::proxy::silence_watch::SilenceWatch;
 
@@ -38,11 +38,7 @@ pub struct GroupMonitor {
     handed_over_at: Epoch,
     /// How long a source that has started yields to an older one, as of the last update.
     warm_up: Millis,
-    /// Tracks the live sources, to detect that the group has lost its last standby.
-    standby_tracker: StandbyTracker,
-    standby_exchange: StandbyExchange,
-    /// Whether the group has had writers, and remote write. Each turns some sources into bystanders.
-    has_had: [bool; 2],
+    roll_call: RollCall,
     pub discards: DiscardWatch,
     pub silence: SilenceWatch,
     /// When this node last led the group while it was kept in silence.
@@ -111,12 +107,6 @@ impl GroupMonitor {
         (self.updated_at, self.next_change) = (now, Millis::NEVER);
         self.is_lead_certain = group.is_lead_certain(now);
         self.promoted_before_update = group.view().promoted.map(|it| it.source);
-
-        let has_had =
-            [self.has_had[0] || group.has_writers(), self.has_had[1] || group.has_remote_write()];
-        if std::mem::replace(&mut self.has_had, has_had) != has_had {
-            self.standby_tracker = StandbyTracker::default();
-        }
         self.candidates.clear();
         let has_rules = group.sources().all.iter().any(|it| it.has_rules());
         self.warm_up =
@@ -245,79 +235,51 @@ impl GroupMonitor {
         });
     }
 
-    /// Publishes whether the group has lost its last standby. Only the leader sees all sources.
-    pub fn publish_lost_standby(
-        &mut self,
-        (group, context): (&Arc<GroupState>, &LedgerContext),
+    /// Updates the seat's roster, and resumes the rhythms that it has. Only the leader sees all sources.
+    pub fn update_roster(&mut self, seat: &Arc<GroupState>, context: &LedgerContext, at: Moment) {
+        if seat.view().role != NodeRole::Leader {
+            self.roll_call = RollCall::default();
+            return seat.update_roster(|_| Roster::default());
+        }
+        let (sources, expiry) = (seat.sources(), context.settings.load().expiry);
+        let mut seen = BTreeMap::new();
+        for source in &sources.all {
+            let Some(sighting) = self.sighting(source, seat, &expiry, at) else { continue };
+            let known = seen.entry(&*source.name_without_port).or_insert(sighting);
+            *known = sighting.max(*known);
+        }
+        self.roll_call.update(seat, &seen, context, at);
+        let roster = seat.roster();
+        for source in &sources.all {
+            if let Some(Some(rhythm)) = roster.live.get(&*source.name_without_port)
+                && let Some(history) = self.histories.get_mut(&source.id)
+            {
+                history.pauses.resume(*rhythm);
+            }
+        }
+    }
+
+    /// Returns `None` for a source that has not sent a complete request yet.
+    fn sighting(
+        &self,
+        source: &SourceState,
+        seat: &GroupState,
         expiry: &Expiry,
         at: Moment,
-    ) {
-        if group.view().role != NodeRole::Leader || group.is_taken_over() {
-            (self.standby_tracker, self.standby_exchange) = Default::default();
-            return group.set_lost_standby(None);
+    ) -> Option<Sighting> {
+        if source.certainty() == Some(Certainty::Guessed)
+            || source.is_reader()
+            || seat.is_bystander(source)
+        {
+            return Some(Sighting::NoReplica);
         }
-        let (groups, now) = (&context.groups, at.now);
-        let mut inherited = self.standby_exchange.inherit(group, context, at).map(Arc::new);
-        let mut before = inherited.clone().or_else(|| group.lost_standby()).unwrap_or_default();
-        if self.standby_exchange.clear_if_old(&before, context, at) {
-            (inherited, before, self.standby_tracker) = Default::default();
-        }
-        // A new leader gives all sources time to reach it, though some were lost before.
-        let is_still_lost = |it: &SourceState| {
-            let name = &*it.name_without_port;
-            before.last_heard.contains_key(name) && it.last_request() <= Some(before.since)
-                || self.standby_exchange.has_cleared(name) && it.is_only_expected()
-        };
-        let (mut live, mut known, may_reconnect) =
-            (BTreeSet::new(), 0, group.is_in_reconnect_grace(now));
-        // A source that is only expected may have been a shard.
-        let is_replica = |it: &&Arc<SourceState>| {
-            it.certainty() != Some(Certainty::Guessed)
-                && (it.is_placed() || it.presence().grace_period == Millis(0))
-                && !is_still_lost(it)
-        };
-        for source in group.sources().all.iter().filter(is_replica) {
-            let Some(history) = self.histories.get(&source.id) else { continue };
-            let presence = source_presence(source, may_reconnect);
-            let presence = history.pauses.adjust_for_connection_habit(presence);
-            let lost_after = history.pauses.lost_after(&presence, expiry);
-            let is_live = lost_after.is_none_or(|after| presence.silence(now) < after);
-            if is_live && live.insert(source.name_without_port.clone()) {
-                let is_observed = history.pauses.observed_duration() >= PAUSE_HISTORY_MIN;
-                known += usize::from(is_observed || source.was_live_at_takeover());
-            }
-        }
-        inherited.iter().for_each(|it| self.standby_tracker.resume(it, &live));
-        if self.standby_tracker.has_missing_sources(&live) {
-            let sources = group.sources();
-            let guessed =
-                sources.all.iter().filter(|it| it.certainty() == Some(Certainty::Guessed));
-            self.standby_tracker.forget(&Vec::from_iter(guessed.map(|it| it.name.without_port())));
-            let seats = groups.seats_of(&groups.first_seat(group));
-            for other in seats.iter().filter(|it| it.id != group.id) {
-                let moved =
-                    Vec::from_iter(other.sources().all.iter().map(|it| it.name.without_port()));
-                self.standby_tracker.forget(&moved);
-            }
-        }
-        let mut lost = self.standby_tracker.on_tick(live, known, now);
-        if let Some(LostStandby { names, since, before_start, last_heard }) = &mut lost {
-            if *since == before.since {
-                *before_start = before.before_start;
-            }
-            last_heard.clone_from(&before.last_heard);
-            last_heard.retain(|name, _| names.contains(name));
-            for source in group.sources().all.iter().filter(|it| !is_still_lost(it)) {
-                let (name, heard) =
-                    (source.name_without_port.to_string(), source.presence().last_heard);
-                if names.contains(&name) && heard > Millis(0) {
-                    let heard = at.unix_at(heard);
-                    last_heard.entry(name).and_modify(|it| *it = heard.max(*it)).or_insert(heard);
-                }
-            }
-        }
-        group.set_lost_standby(lost);
-        self.standby_exchange.publish(group, context, at);
+        let SourceHistory { pauses, presence, .. } = &**self.histories.get(&source.id)?;
+        Some(match source.is_lost(at.now) {
+            true => Sighting::Lost { last_heard: at.unix_at(presence.last_heard) },
+            false if source.is_only_expected() => Sighting::Awaited,
+            false if pauses.observed_duration() < PAUSE_HISTORY_MIN => Sighting::New,
+            false => Sighting::Live(pauses.learned_rhythm(expiry)),
+        })
     }
 
     /// Publishes how long each source may be silent before it counts as lost, on this node and on

@@ -9,6 +9,7 @@ use crate::base::limits::{CLOCKS_DRIFT_MAX, SENDER_BACKLOG_MAX, STANDBY_REMEMBER
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupState, Naming, Retention, Silence};
 use crate::election::group_view::NodeRole;
+use crate::election::roster::Roster;
 use crate::election::source::{Certainty, GroupName};
 use crate::incidents::assumptions::Ground;
 use crate::incidents::finding::GroupLabels;
@@ -16,6 +17,7 @@ use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::absence_watch::continue_silence;
 use crate::proxy::disproofs::note_disproved;
+use crate::sender::absences::Absent;
 use crate::sender::dropped_groups::Fate;
 use crate::sender::facts::Values;
 use crate::sender::group_values::TARGETS_SHOWN_AFTER;
@@ -151,6 +153,11 @@ fn drop_group(context: &LedgerContext, group: &Arc<GroupState>, at: Moment) {
         let Some(mut values) = context.values.all.try_lock() else { return };
         let fate = Fate { at: at.unix_now.0, has_returned: false };
         values.dropped.on_fate(group.name.labels(), fate);
+        for seat in context.groups.seats_of(group) {
+            for kind in [Absent::Group, Absent::Standbys] {
+                values.absences.note((seat.name.labels(), kind), &Roster::default(), at.unix_now);
+            }
+        }
     }
     context.groups.retire(group);
 }
@@ -180,7 +187,7 @@ pub fn expect_silent_groups(LedgerContext { groups, losses, .. }: &LedgerContext
     let (losses, recent) = (losses.all(), at.unix_now.before(STANDBY_REMEMBERED));
     let silences = losses.iter().filter(|it| it.noted.is_none() && it.from > recent);
     let silent = silences.filter_map(|it| it.group.as_ref().map(GroupName::of_labels));
-    silent.for_each(|name| groups.on_missed(name, at.now));
+    silent.for_each(|name| groups.on_missed(name, at.unix_now));
 }
 
 /// Evicts silent groups, the largest first, while the others could run short of memory.
@@ -203,12 +210,15 @@ pub fn free_memory(ledgers: &LedgerRegistry) {
 pub fn forget_retired(context: &LedgerContext, at: Moment) {
     let LedgerContext { groups, losses, values, .. } = context;
     values.all.try_lock().iter_mut().for_each(|it| it.expire(at.unix_now));
-    groups.forget_lost(|it| at.now.since(it.sources.since) >= STANDBY_REMEMBERED);
+    groups.forget_lost(|it| it.since <= at.unix_now.before(STANDBY_REMEMBERED));
     for (labels, retired_at) in losses.retirements() {
         let name = GroupName::of_labels(&labels);
         let is_retired = |since| at.unix_at(since) <= retired_at;
-        groups.forget_lost(|it| it.name == name && is_retired(it.sources.since));
+        groups.forget_lost(|it| it.name == name && it.since <= retired_at);
         let group = groups.all().get(&name).cloned();
+        group
+            .iter()
+            .for_each(|it| it.update_roster(|it| it.retiring(|_, heard| heard <= retired_at)));
         if let Some(group) = group.filter(|it| it.silence().is_some_and(|it| is_retired(it.since)))
         {
             drop_group(context, &group, at);

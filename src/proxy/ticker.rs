@@ -205,8 +205,7 @@ impl Ticker {
             if is_tick {
                 monitor.publish_silence_limits(group, &self.settings.expiry);
                 if may_elect {
-                    let context = &*self.ledgers.context;
-                    monitor.publish_lost_standby((group, context), &self.settings.expiry, at);
+                    monitor.update_roster(group, &self.ledgers.context, at);
                 }
             }
             monitor.discards.update(group, &monitor.candidates, &self.ledgers.context, at);

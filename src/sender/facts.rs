@@ -38,8 +38,6 @@ pub struct Values {
     pub dropped: DroppedGroups,
     pub disproved: DisprovedSources,
     pub absences: Absences,
-    /// The start of the other node that has been running for longest.
-    pub oldest_peer_began: Option<UnixMillis>,
     node_joined_at: Option<Millis>,
 }
 
@@ -154,6 +152,7 @@ impl Values {
         self.node_joined_at = Some(now);
     }
 
+    /// Returns all but the absences, of which a fleet has too many to share a rotation with these.
     pub fn facts(&self, now: Millis) -> Vec<Fact> {
         let hearsay = match self.node_joined_at {
             Some(at) if now.since(at) < HEARSAY_PASSED_ON_FOR => Hearsay::PassedOn,
@@ -173,7 +172,6 @@ impl Values {
         all.extend(
             self.disproved.all().map(|(it, found)| Fact::DisprovedSource(it.clone(), found)),
         );
-        all.extend(self.absences.entries().map(|(key, entry)| Fact::Absence(key, entry)));
         all
     }
 

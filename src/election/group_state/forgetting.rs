@@ -22,10 +22,10 @@ use std::sync::atomic::Ordering;
 
 use crate::base::fairness;
 use crate::base::limits::{GROUPS_MAX, GROUPS_PER_RESERVED_GROUP, LOST_GROUPS_MAX};
-use crate::base::time::Millis;
+use crate::base::time::UnixMillis;
 use crate::election::group_state::{GroupMap, GroupRegistry, GroupState, LostGroup, Retention};
 use crate::election::group_view::NodeRole;
-use crate::election::lost_standby::LostStandby;
+use crate::election::roster::Roster;
 use crate::election::source::{GroupName, SourceName};
 
 impl GroupRegistry {
@@ -62,7 +62,8 @@ impl GroupRegistry {
     /// Evicts a group that is gone for good, and remembers nothing of it.
     pub fn retire(&self, group: &Arc<GroupState>) {
         group.set_silence(None);
-        self.seats_of(group).iter().for_each(|seat| seat.set_lost_standby(None));
+        group.set_silence_began(None);
+        self.seats_of(group).iter().for_each(|seat| seat.update_roster(|_| Roster::default()));
         if self.evict(group) {
             self.remembered_progress.rcu(|all| {
                 let mut all = HashMap::clone(all);
@@ -137,23 +138,19 @@ impl GroupRegistry {
     fn remember_lost(&self, closed: &[Arc<GroupState>]) {
         self.forget_lost(|lost| closed.iter().any(|group| group.name == lost.name));
         for group in closed.iter().filter(|it| it.view().role == NodeRole::Leader) {
-            let named = group.lost_standby().filter(|_| self.initial_view.role == NodeRole::Leader);
-            match (named, group.silence()) {
-                (Some(sources), _) => {
-                    self.add_lost(LostGroup { name: group.name.clone(), sources })
-                }
-                (None, Some(silence)) => self.on_missed(group.name.clone(), silence.since),
-                (None, None) => {}
+            let roster = group.roster();
+            let alone_since =
+                roster.alone_since().filter(|_| self.initial_view.role == NodeRole::Leader);
+            if let Some(since) = group.silence_began().or(alone_since) {
+                let replicas = roster.missing().map(|it| it.0.into()).collect();
+                self.add_lost(LostGroup { name: group.name.clone(), replicas, since });
             }
         }
     }
 
     /// Records that a group has been silent since this time, and that its sources are not known.
-    pub fn on_missed(&self, name: GroupName, since: Millis) {
-        self.add_lost(LostGroup {
-            name,
-            sources: Arc::new(LostStandby { since, ..LostStandby::default() }),
-        });
+    pub fn on_missed(&self, name: GroupName, since: UnixMillis) {
+        self.add_lost(LostGroup { name, replicas: Vec::new(), since });
     }
 
     fn add_lost(&self, new: LostGroup) {

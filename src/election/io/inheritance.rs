@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::base::limits::{SENDER_RETRIES_WITHIN, UNCONNECTED_STANDBY_TTL};
+use crate::base::limits::UNCONNECTED_STANDBY_TTL;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::group_view::{Epoch, NodeRole, PriorLead};
@@ -37,9 +37,6 @@ impl Inheritance {
                 .filter(|(_, it)| now.since(it.inherited_at) < UNCONNECTED_STANDBY_TTL)
                 .collect(),
         );
-        if group.followed_at().is_some() {
-            inheritance.note_live_sources(now);
-        }
         inheritance.expect_sources(now, expiry, has_heard);
         // This must come last: the ticker removes a source that is neither inherited nor expected.
         sources.all.iter().for_each(|source| source.forget_inherited());
@@ -48,23 +45,6 @@ impl Inheritance {
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-
-    /// Marks the replicas that were pushing when their leader ended. If one has died with that
-    /// leader, this process never hears it, and has to miss it all the same.
-    fn note_live_sources(&self, now: Millis) {
-        let newest = self.0.iter().map(|(_, it)| it.time).max();
-        for (source, InheritedSource { summary, time, inherited_at }) in
-            self.0.iter().map(|(source, it)| (source, &**it))
-        {
-            // The records in this process' own journal may all be old.
-            let is_recent = now.since(*inherited_at)
-                < summary.silence_max.after(SENDER_RETRIES_WITHIN)
-                && Some(time.after(summary.silence_max)) >= newest;
-            source.set_live_at_takeover(
-                is_recent && summary.seat.as_ref().is_some_and(|it| it.is_placed),
-            );
-        }
     }
 
     /// Gives each inherited source that has not been heard recently a grace period to reconnect.

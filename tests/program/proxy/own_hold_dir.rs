@@ -270,3 +270,28 @@ fn a_senders_group_survives_a_restart() {
     let status = host.status();
     assert!(status.contains("\"east\"") && !status.contains("\"disks\""), "{status}");
 }
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
+fn a_replica_that_ends_during_a_restart_is_missed_after_each_restart() {
+    let (host, endpoint) = (Host::new(), Endpoint::storage());
+    let push = |name: &str| {
+        Client::connect(host.listen).ask(&labelled(name, &[("up", "eu")], now_ms()));
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    };
+    let mut program = host.start(&endpoint, "");
+    until("the roster is saved", || {
+        ["a", "b"].into_iter().for_each(push);
+        let saved = fs::read_to_string(host.directories()[0].join("groups.json"));
+        saved.is_ok_and(|it| it.contains(r#""live":{"a""#))
+    });
+    for _ in 0..2 {
+        program.signal(Signal::TERM);
+        program.exit_code();
+        program = host.start(&endpoint, "");
+        until("b is missed", || {
+            push("a");
+            host.status().contains("replica 'b' has sent nothing")
+        });
+    }
+}

@@ -46,7 +46,9 @@ fn two_nodes(storage: &Storage, change: fn(&mut Cli)) -> [Rig; 2] {
 fn hand_over(leader: Rig, next: &Rig) {
     let absences = |rig: &Rig| {
         let values = rig.proxy.running.admin_state.ledgers.context.values.all.lock_blocking();
-        Vec::from_iter(values.absences.entries().filter(|it| it.1.absence.is_some()).map(|it| it.0))
+        Vec::from_iter(
+            values.absences.entries().filter(|it| it.1.roster.absence.is_some()).map(|it| it.0),
+        )
     };
     until("the next leader is told", || {
         !absences(&leader).is_empty() && absences(&leader) == absences(next)
@@ -119,7 +121,7 @@ fn a_silence_keeps_its_start_and_its_one_entry_while_all_nodes_are_replaced() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
-fn a_lost_standby_stays_lost_at_a_takeover_until_all_nodes_have_restarted() {
+fn a_lost_standby_stays_lost_while_all_nodes_are_replaced_until_it_is_retired() {
     let storage = Storage::start(|_| Verdict::take());
     let nodes = Nodes { storage: &storage, ports: ports(2), change: soon_lost };
     let [first, second] = nodes.start_both();
@@ -142,6 +144,10 @@ fn a_lost_standby_stays_lost_at_a_takeover_until_all_nodes_have_restarted() {
     third.proxy.await_turn();
     hand_over(second, &third);
     let mut a = Server::new(&third, "a", 1, start);
+    push_for(3, &mut [&mut a]);
+    assert!(start_of("lost_standby", &third).abs_diff(began) < CLOCKS_DRIFT_MAX.0);
+    assert_eq!(third.ctl(&["retire", "--source", "a"]).0, Some(1));
+    assert_eq!(third.ctl(&["retire", "--source", "b"]).0, Some(0));
     until("the standby is no longer missed", || {
         push_for(1, &mut [&mut a]);
         let replicas = third.status()["health"]["replicas"].take();
@@ -256,14 +262,12 @@ fn a_replica_that_ends_with_its_leader_is_missed_also_after_that_node_leads_agai
     // The standby is always behind, so none of its requests is held.
     let mut pair = [Server::new(&second, "a", 5, start + 300), Server::new(&first, "b", 1, start)];
     let mut round = 0;
-    until("the next leader has copies of both, which are known as replicas", || {
+    until("the next leader has the roster", || {
         play(&mut pair, round..round + 1);
         round += 1;
         sleep(Duration::from_millis(100));
-        let groups = second.proxy.running.admin_state.groups.all();
-        let sources = Vec::from_iter(groups.values().flat_map(|it| it.sources().all.clone()));
-        let seats = sources.iter().filter_map(|it| it.inherited()?.summary.seat.clone());
-        seats.filter(|it| it.is_placed).count() == 2
+        let values = second.proxy.running.admin_state.ledgers.context.values.all.lock_blocking();
+        values.absences.entries().any(|it| it.1.roster.live.len() == 2)
     });
     first.stop();
     let [mut a, _] = pair;

@@ -473,8 +473,9 @@ impl Node {
 
     /// Takes in what another node tells in its reports.
     pub fn on_report(&self, other: &Node) {
-        let began = Some(UnixMillis(other.born as i64));
-        self.ledgers.context.values.all.lock_blocking().oldest_peer_began = began;
+        for (key, entry) in other.ledgers.context.values.all.lock_blocking().absences.entries() {
+            self.ledgers.context.values.all.lock_blocking().absences.on_entry(key, entry);
+        }
         for fact in other.ledgers.context.values.all.lock_blocking().facts(other.moment().now) {
             self.ledgers.context.values.all.lock_blocking().on_fact(fact, self.moment().now);
         }
