@@ -240,11 +240,9 @@ impl ActionGroup {
         }
     }
 
-    /// True if the source is alive, so that it can be promoted.
+    /// True if the election can promote the source.
     fn is_source_live(&self, source: &SourceState) -> bool {
-        let presence = source.presence();
-        let is_heard = presence.last_heard != Millis(0);
-        is_heard && (presence.connected || presence.silence(self.now) < source.failover_timeout())
+        source.is_live() && !source.is_lost(self.now)
     }
 
     /// Returns the live source with the highest weight among those that `may_be` accepts.

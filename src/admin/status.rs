@@ -275,7 +275,7 @@ fn why_not_promoted(source: &Source, seat: &Seat, snapshot: &Snapshot) -> Option
         "it has pushed nothing yet".into()
     } else if source.is_disproved {
         "it is no replica here: a first request was misread".into()
-    } else if !source.is_connected && (source.is_lost || silence >= source.failover_timeout) {
+    } else if source.is_lost && !source.is_connected {
         format!("it has no connection and has been silent for {silence}")
     } else if source.is_lost {
         format!("it has been silent for {silence}")
@@ -382,9 +382,6 @@ mod tests {
         set_lacking(&one, false);
         let (gone, why_at) = (heard("gone", 50), |name, now| reason(name, now, &|_| {}));
         gone.detach();
-        assert_eq!(why_at("gone", 901_500), "it has no connection and has been silent for 15m0s");
-        // The reason changes as soon as the source could lose its promotion here, not only when
-        // another node would take it for lost.
         gone.set_lost_after(Some(Millis(5000)));
         assert_eq!(why_at("gone", 6500), "it has no connection and has been silent for 5s");
         assert!(why_at("gone", 5500).contains("higher weight"));

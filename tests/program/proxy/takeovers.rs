@@ -300,3 +300,20 @@ fn a_replica_that_ends_with_its_leader_is_missed_also_after_that_node_leads_agai
         third.status()
     );
 }
+
+#[test]
+fn a_replica_that_is_lost_with_its_connection_open_can_be_neither_pinned_nor_promoted() {
+    let storage = Storage::start(|_| Verdict::take());
+    let rig = rig_with(&storage, soon_lost);
+    let [mut a, mut b] = ["a", "b"].map(|name| Server::new(&rig, name, 1, now_ms()));
+    push_for(1, &mut [&mut a, &mut b]);
+    until("b is lost", || {
+        push_for(1, &mut [&mut a]);
+        let sources = rig.status()["groups"][0]["sources"].take();
+        sources.as_array().into_iter().flatten().any(|it| it["lost"] == true)
+    });
+    for action in ["pin", "promote"] {
+        assert_eq!(rig.ctl(&[action, "--source", "b"]).0, Some(1), "{action}");
+    }
+    assert_eq!(rig.ctl(&["drain", "--source", "a"]).0, Some(1));
+}
