@@ -63,5 +63,6 @@ pub mod side_reader;
 pub mod silence_watch;
 pub mod source_resolver;
 pub mod source_stream;
+mod tick_schedule;
 pub mod ticker;
 pub mod worker;

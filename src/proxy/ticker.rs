@@ -9,9 +9,7 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
-use crate::base::limits::{
-    SENDER_BACKLOG_MAX, STALL_THRESHOLD, TICK_100MS, UNCONNECTED_STANDBY_TTL,
-};
+use crate::base::limits::{SENDER_BACKLOG_MAX, TICK_100MS, UNCONNECTED_STANDBY_TTL};
 use crate::base::time::Millis;
 use crate::election::agenda::{Agenda, Duty};
 use crate::election::group_state::{GroupMap, GroupRegistry, GroupState};
@@ -27,6 +25,7 @@ use crate::proxy::core::CoreHandle;
 use crate::proxy::disproofs::withdraw_disproved;
 use crate::proxy::group_monitor::{GroupMonitor, MovedSources};
 use crate::proxy::silence_watch;
+use crate::proxy::tick_schedule::{TickSchedule, Turn};
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
@@ -112,24 +111,17 @@ impl Ticker {
 
     fn run(mut self, stopped: &Receiver<()>) {
         let mut monitors = Monitors::default();
-        let mut next_tick = self.clock.now().after(self.settings.tick);
-        let mut last_core_tick = self.clock.now();
-        let mut distrust_until = Millis(0);
+        let mut schedule = TickSchedule::new(self.clock.now(), self.settings.tick);
         while let Err(RecvTimeoutError::Timeout) =
             stopped.recv_timeout(TICK_100MS.min(self.settings.tick).into())
         {
             let now = self.clock.now();
             self.settings = self.shared_settings.load_full();
-            if self.has_stalled(now, last_core_tick) {
-                // Requests that arrived during the stall are still unread, so their sources only
-                // seem silent.
-                distrust_until = now.after(self.settings.tick.times(2));
-            }
-            last_core_tick = now;
-            // A reload may have made the tick shorter.
-            next_tick = next_tick.min(now.after(self.settings.tick));
-            let is_tick = now >= next_tick;
-            let may_elect = now >= distrust_until;
+            // Relaxed: the timestamps guard no other data.
+            let cores =
+                self.cores.iter().map(|it| Millis(it.load.last_tick.load(Ordering::Relaxed)));
+            let Turn { may_elect, is_tick } =
+                schedule.on_wake(now, cores.min(), self.settings.tick);
             self.tick_100ms(&mut monitors, now, may_elect, is_tick);
             for core in &self.cores {
                 core.wake();
@@ -137,22 +129,10 @@ impl Ticker {
             let LedgerContext { label_table, memory, .. } = &*self.ledgers.context;
             label_table.on_tick(memory.budget().saturating_sub(memory.taken()), now);
             if is_tick {
-                next_tick = now.after(self.settings.tick);
                 self.state_file.iter_mut().for_each(StateFileThread::request_update);
             }
         }
         self.state_file.into_iter().for_each(StateFileThread::stop);
-    }
-
-    /// Returns whether this process, or one of its cores, has been stalled.
-    fn has_stalled(&self, now: Millis, last_core_tick: Millis) -> bool {
-        let has_stood = |tick: Millis| now.since(tick) > STALL_THRESHOLD;
-        // Relaxed: the timestamps guard no other data.
-        has_stood(last_core_tick)
-            || self
-                .cores
-                .iter()
-                .any(|core| has_stood(Millis(core.load.last_tick.load(Ordering::Relaxed))))
     }
 
     /// Checks the groups that are due. On a health tick (`is_tick`) it checks all, marks silent
