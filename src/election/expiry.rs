@@ -12,8 +12,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::limits::{
-    PAUSE_HISTORY_WINDOW, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX, SENDER_IDLE_MIN, TICK_100MS,
-    UNUSUAL_PAUSE_MIN,
+    NODE_DOWN_WITHIN, PAUSE_HISTORY_WINDOW, SCRAPE_INTERVAL_MAX, SENDER_BACKOFF_MAX,
+    SENDER_IDLE_MIN, TICK_100MS, UNUSUAL_PAUSE_MIN,
 };
 use crate::base::time::Millis;
 use crate::election::rhythm::DurationHistogram;
@@ -79,8 +79,7 @@ pub struct Presence {
     pub connected: bool,
     /// The source usually disconnects soon after a request, so a missing connection means nothing.
     pub ends_connections: bool,
-    /// The node that relayed for this source may be gone, so a missing connection means nothing.
-    pub may_reconnect: bool,
+    pub path: Path,
     /// A request of this source is waiting for the endpoint's response.
     pub in_flight: bool,
     /// The last response was a 5xx or a 429, so the source may be backing off before a retry.
@@ -88,6 +87,17 @@ pub struct Presence {
     /// The timeout inherited from another node. It applies until the source first reaches this
     /// node.
     pub grace_period: Millis,
+}
+
+/// The way of a source's last request. A closed connection is evidence only if it was the sender's own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Path {
+    #[default]
+    Direct,
+    /// Another node closes this connection when the sender closes its own, but also when that node ends.
+    Relayed,
+    /// Nodes have come or gone since it was relayed, so a missing connection means nothing.
+    Interrupted,
 }
 
 impl Presence {
@@ -141,7 +151,8 @@ struct ConnectionHabit {
 
 impl ConnectionHabit {
     fn observe(&mut self, now: Millis, presence: &Presence) {
-        if presence.may_reconnect {
+        if presence.path == Path::Interrupted {
+            self.closed_after = None;
             return;
         }
         if presence.last_heard > self.last_heard {
@@ -292,7 +303,7 @@ impl PauseHistory {
             let inherited = self.is_resumed.then(|| self.pause_based_timeout(expiry));
             return Some(presence.grace_period.max(inherited.unwrap_or_default()));
         }
-        let is_there = presence.connected || presence.may_reconnect;
+        let is_there = presence.connected || presence.path == Path::Interrupted;
         let limit = match (is_there || presence.ends_connections, presence.refused) {
             (true, true) => expiry.expiry_max.max(expiry.expiry),
             (true, false) if is_there => self.timeout_while_connected(expiry),
@@ -304,7 +315,9 @@ impl PauseHistory {
             (false, true) => expiry.expiry.after(SENDER_BACKOFF_MAX),
             (false, false) => expiry.expiry,
         };
-        Some(limit)
+        // The relaying node's end would be known by then.
+        let closed_after = self.connections.closed_after.filter(|_| presence.path == Path::Relayed);
+        Some(closed_after.map_or(limit, |it| limit.max(it.after(NODE_DOWN_WITHIN))))
     }
 
     fn timeout_while_connected(&self, expiry: &Expiry) -> Millis {
@@ -347,7 +360,7 @@ mod tests {
         last_answered: Millis(0),
         connected: true,
         ends_connections: false,
-        may_reconnect: false,
+        path: Path::Direct,
         in_flight: false,
         refused: false,
         grace_period: Millis(0),
@@ -404,6 +417,23 @@ mod tests {
             next.resume(first.learned_rhythm(&EXPIRY).expect("it has been watched"));
             let found = [OPEN, expected].map(|it| next.lost_after(&it, &EXPIRY));
             assert_eq!(found, timeouts.map(|it| Some(Millis(it))), "{pause}");
+        }
+    }
+
+    #[test]
+    fn a_relayed_connection_that_closes_counts_only_if_its_node_is_still_there() {
+        for (node_ends, expected) in [(false, 6_000), (true, 30_000)] {
+            let mut pauses = PauseHistory::new(Millis(0));
+            come_and_go(&mut pauses, 0, 303_000, 15_000, u64::MAX);
+            let lost = (3_000..60_000).step_by(100).find(|silence| {
+                let path =
+                    if node_ends && *silence > 5_500 { Path::Interrupted } else { Path::Relayed };
+                let closed =
+                    Presence { last_heard: Millis(300_000), connected: false, path, ..OPEN };
+                let closed = pauses.on_presence(Millis(300_000 + silence), closed);
+                pauses.lost_after(&closed, &EXPIRY) <= Some(Millis(*silence))
+            });
+            assert_eq!(lost, Some(expected));
         }
     }
 

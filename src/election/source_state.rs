@@ -17,7 +17,7 @@ use crate::base::limits::{RESTART_PROMOTION_GRACE, UP_TIMEOUT};
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::agenda::{Bell, Duty};
 use crate::election::clock_offset::ClockBasis;
-use crate::election::expiry::Presence;
+use crate::election::expiry::{Path, Presence};
 use crate::election::group_view::HeardSource;
 use crate::election::inherited::InheritedSource;
 use crate::election::mirror_state::MirrorState;
@@ -65,6 +65,7 @@ pub struct SourceState {
     /// The latest request ends its connection, whether the source, a proxy or this node asked for
     /// it.
     has_ended_connection: AtomicBool,
+    path: AtomicCell<Path>,
     weight: AtomicU64,
     sends_remote_write: AtomicBool,
     /// The source has sent this process a request that only reads, or one with data of any kind.
@@ -203,6 +204,7 @@ impl SourceState {
             attached_connections: AtomicU32::new(0),
             is_behind_balancer: AtomicBool::new(false),
             has_ended_connection: AtomicBool::new(false),
+            path: AtomicCell::default(),
             weight: AtomicU64::new(heard.0.0),
             sends_remote_write: AtomicBool::new(false),
             has_read: AtomicBool::new(false),
@@ -283,6 +285,21 @@ impl SourceState {
         // Relaxed: it guards no other data. Read first: all cores share the cache line.
         if self.has_ended_connection.load(Ordering::Relaxed) != has_ended {
             self.has_ended_connection.store(has_ended, Ordering::Relaxed);
+            self.bell.ring();
+        }
+    }
+
+    /// Records the way of a request.
+    pub fn on_path(&self, path: Path) {
+        // Read first: all cores share the cache line.
+        if self.path.load() != path {
+            self.path.store(path);
+        }
+    }
+
+    /// Records that nodes have come or gone. A source that was lost before has not lost its connections to that.
+    pub fn on_members_changed(&self) {
+        if self.is_live() && self.path.compare_exchange(Path::Relayed, Path::Interrupted).is_ok() {
             self.bell.ring();
         }
     }
@@ -862,7 +879,7 @@ impl SourceState {
             ) || self.is_behind_balancer.load(Ordering::Relaxed)
                 || self.has_ended_connection.load(Ordering::Relaxed),
             ends_connections: false,
-            may_reconnect: false,
+            path: self.path.load(),
             in_flight,
             refused: last_answer % 4 != SenderReaction::Done as u64,
         }

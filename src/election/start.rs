@@ -14,7 +14,7 @@
 
 use crate::base::limits::SENDER_BATCH_WAIT_MAX;
 use crate::base::time::Millis;
-use crate::election::expiry::Presence;
+use crate::election::expiry::{Path, Presence};
 
 /// Prometheus' grace period for `for`: an alert that it does not restore fires again within this time.
 pub const RULES_WARM_UP: Millis = Millis(600_000);
@@ -67,10 +67,10 @@ impl StartWatch {
         if has_returned {
             self.started_at = Some(now);
         }
-        if !presence.connected {
-            let is_explained = presence.ends_connections
-                || presence.may_reconnect
-                || presence.grace_period > Millis(0);
+        if presence.path == Path::Interrupted {
+            self.is_disconnected = false;
+        } else if !presence.connected {
+            let is_explained = presence.ends_connections || presence.grace_period > Millis(0);
             self.is_disconnected |= !is_explained;
         } else if std::mem::take(&mut self.is_disconnected) {
             let (count, last) = self.reconnects;
@@ -144,8 +144,9 @@ mod tests {
         let (mut watch, connected) =
             (StartWatch::default(), Presence { connected: true, ..Presence::default() });
         watch.on_presence(&connected, true, Millis(1));
-        let closed = Presence { may_reconnect: true, ..Presence::default() };
-        watch.on_presence(&closed, true, Millis(50_000));
+        for (path, now) in [(Path::Relayed, 48_000), (Path::Interrupted, 50_000)] {
+            watch.on_presence(&Presence { path, ..Presence::default() }, true, Millis(now));
+        }
         assert_eq!(watch.published(RULES_WARM_UP, false), PublishedStart::default());
         watch.on_presence(&connected, true, Millis(52_000));
         assert_eq!(watch.started_at, Some(Millis(1)));

@@ -112,9 +112,8 @@ impl GroupMonitor {
         self.warm_up =
             settings.failback_delay.unwrap_or(if has_rules { RULES_WARM_UP } else { Millis(0) });
         let chosen = self.take_chosen(&group.view());
-        let may_reconnect = group.is_in_reconnect_grace(now);
         for source in group.sources().all.iter().filter(|it| !group.is_bystander(it)) {
-            let mut presence = hasten_if_foreign(source_presence(source, may_reconnect), group);
+            let mut presence = hasten_if_foreign(source.presence(), group);
             // Skip a source that has not sent a complete request yet.
             if presence.last_heard == Millis(0) {
                 continue;
@@ -202,10 +201,9 @@ impl GroupMonitor {
     /// Returns when the election next has to check the group, unless its bell rings before.
     pub fn next_check(&self, group: &GroupState, settings: &ThreadSettings, at: Moment) -> Millis {
         let view = **group.view();
-        // A lease is renewed, and a grace period ends, without a ring.
-        let is_waiting = view.promoted.is_some() && !self.is_lead_certain
-            || group.is_in_reconnect_grace(at.now)
-            || group.operator_request().is_some();
+        // A lease is renewed without a ring.
+        let is_waiting =
+            view.promoted.is_some() && !self.is_lead_certain || group.operator_request().is_some();
         if is_waiting {
             return at.now;
         }
@@ -331,12 +329,6 @@ impl GroupMonitor {
             unix_now,
         }
     }
-}
-
-/// Returns a source's presence. Only a live source gets time to reconnect after the cluster's nodes
-/// change: a source that was already lost did not lose its connections to that change.
-fn source_presence(source: &SourceState, may_reconnect: bool) -> Presence {
-    Presence { may_reconnect: may_reconnect && source.is_live(), ..source.presence() }
 }
 
 /// Waiting for a source that has moved on would keep another cluster's held scrape until the

@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use crate::base::limits::{
-    LEADER_WAIT_TIMEOUT, LOW_MARK_SLACK, LOW_MARKS_ANNOUNCED_EVERY, RECONNECT_MAX,
-    RESTART_PROMOTION_GRACE,
+    LEADER_WAIT_TIMEOUT, LOW_MARK_SLACK, LOW_MARKS_ANNOUNCED_EVERY, RESTART_PROMOTION_GRACE,
 };
 use crate::base::time::{Millis, UnixMillis};
 use crate::cluster::group_status::{GroupKey, GroupLeader, GroupStatus, SeatStatus, SourceStatus};
@@ -438,11 +437,10 @@ impl ClusterSync {
         }
     }
 
-    /// Gives sources time to reconnect after a membership change, which reroutes relayed requests.
-    pub fn on_members(&self, now: Millis) {
-        if self.mode == ClusterMode::Relay {
-            let until = now.after(RECONNECT_MAX);
-            self.groups.all().values().for_each(|group| group.set_reconnects_until(until));
+    /// Stops taking closed connections for evidence about the sources that other nodes have relayed.
+    pub fn on_members(&self) {
+        for seat in self.groups.all().values() {
+            seat.sources().all.iter().for_each(|it| it.on_members_changed());
         }
     }
 

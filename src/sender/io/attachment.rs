@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::base::time::Millis;
+use crate::election::expiry::Path;
 use crate::election::group_state::{GroupRegistry, GroupState, RegistryFull};
 use crate::election::group_view::{Event, HeardSource, RouteDecision};
 use crate::election::io::publish::publish;
@@ -101,6 +102,8 @@ impl Attachment {
         connection.on_request();
         // Not after the response: another core may have the source's next request by then.
         source.on_connection(request.persistence);
+        let is_relayed = connection.claim().is_some_and(|it| it.hop == Hop::FromNode);
+        source.on_path(if is_relayed { Path::Relayed } else { Path::Direct });
         if request.intent != Intent::Read {
             source.on_body(request.kind);
         }

@@ -401,7 +401,7 @@ impl Node {
         }
         let changes = self.member.take_changes();
         if !changes.is_empty() {
-            self.cluster_sync.on_members(now);
+            self.cluster_sync.on_members();
             self.next_copies = now;
         }
         for change in changes {

@@ -543,7 +543,7 @@ impl Node {
             sync.update_next_leaders(member);
         }
         if !member.take_changes().is_empty() {
-            sync.on_members(now);
+            sync.on_members();
         }
         for datagram in member.take_datagrams() {
             self.datagrams += 1;
