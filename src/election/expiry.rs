@@ -21,6 +21,9 @@ use crate::election::rhythm::DurationHistogram;
 /// After this many scrapes at a much shorter interval, a long pause counts as a one-off outage.
 const SHORTER_ROUNDS_MIN: u32 = 4;
 
+/// Fluent Bit closes an idle connection after 30 s, and some balancers do after 10 s.
+const SHORT_IDLE_TIMEOUT_MIN: Millis = Millis(9_000);
+
 /// The configured timeouts for silent sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
@@ -189,11 +192,13 @@ impl ConnectionHabit {
     }
 
     /// Returns whether the connection seems to have hit an idle timeout: it closed after a long
-    /// silence, and no earlier connection survived much longer.
-    fn was_idle(&self) -> bool {
+    /// silence, and no earlier connection survived much longer. A short timeout is a habit that shows
+    /// only once the source has come back, so it is assumed beyond the longest pause so far.
+    fn was_idle(&self, longest_pause: Millis) -> bool {
         let longest_survived_idle =
             Millis(self.longest_survived_idle.0 - self.longest_survived_idle.0 / 16);
-        self.closed_after.is_some_and(|end| end >= longest_survived_idle.max(SENDER_IDLE_MIN))
+        let idle_min = longest_pause.clamp(SHORT_IDLE_TIMEOUT_MIN, SENDER_IDLE_MIN);
+        self.closed_after.is_some_and(|end| end >= longest_survived_idle.max(idle_min))
     }
 }
 
@@ -235,7 +240,7 @@ impl PauseHistory {
     /// Adjusts `presence` for the way this source normally closes its connections.
     pub fn adjust_for_connection_habit(&self, presence: Presence) -> Presence {
         Presence {
-            connected: presence.connected || self.connections.was_idle(),
+            connected: presence.connected || self.connections.was_idle(self.rhythm().longest),
             ends_connections: self.connections.usual_close_after.is_some(),
             ..presence
         }
@@ -550,9 +555,18 @@ mod tests {
     #[test]
     fn a_connection_that_is_closed_in_the_first_pause_of_a_minute_is_no_sign_of_death() {
         // A vmalert closes it after 50 s.
-        let mut pauses = PauseHistory::new(Millis(0));
-        let idle = come_and_go(&mut pauses, 0, 60_000, 60_000, 50_000);
-        assert_eq!(pauses.lost_after(&idle, &EXPIRY), Some(Millis(90_000)));
+        for kept in [10_000, 30_000, 50_000] {
+            let mut pauses = PauseHistory::new(Millis(0));
+            for round in 0..5 {
+                let idle =
+                    come_and_go(&mut pauses, round * 60_000, (round + 1) * 60_000, 60_000, kept);
+                assert_eq!(
+                    pauses.lost_after(&idle, &EXPIRY),
+                    Some(Millis(90_000)),
+                    "{kept} {round}"
+                );
+            }
+        }
     }
 
     #[test]
