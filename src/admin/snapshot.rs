@@ -261,6 +261,7 @@ fn source(
         is_unplaced: !source.is_placed() && source.newest_sample().is_some(),
         refusals: source.refusals.reportable_reasons(now),
         clock_offset: source.clock_offset_ms().map(|ms| (ms, source.clock_basis())),
+        batch_wait: source.batch_wait(),
         has_sent_remote_write: source.has_sent_remote_write(),
         has_sent_up: source.clock_basis() == ClockBasis::Up,
         has_sent_other: source.has_sent_other(),

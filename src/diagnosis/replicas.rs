@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::limits::SOURCE_MISSED_AFTER;
+use crate::base::limits::{SENDER_BATCH_WAIT_MAX, SOURCE_MISSED_AFTER};
 use crate::base::time::Millis;
 use crate::diagnosis::snapshot::{Seat, Source};
 use crate::diagnosis::words::{describe_group, describe_replicas};
@@ -119,7 +119,8 @@ pub fn clock_off(seat: &Seat) -> Option<Finding> {
         // Rulers evaluate the past on purpose: vmalert by 30 s. Only an `up` shows a slow clock, and
         // only while its sender has no backlog.
         let (offset_ms, basis) = source.clock_offset?;
-        (offset_ms > 0 || basis == ClockBasis::Up && !source.is_refused).then_some(())?;
+        let is_late = offset_ms.unsigned_abs() > source.batch_wait.after(SENDER_BATCH_WAIT_MAX).0;
+        (offset_ms > 0 || basis == ClockBasis::Up && !source.is_refused && is_late).then_some(())?;
         let fault = describe_clock_skew(offset_ms)?;
         Some((offset_ms.unsigned_abs(), offset_ms, fault, source.name.clone()))
     };

@@ -62,6 +62,7 @@ fn healthy(now: u64) -> Snapshot {
         is_lost: false,
         is_live: true,
         is_only_expected: false,
+        batch_wait: Millis(0),
         live_since: Some(second(1)),
         is_refused: false,
         is_throttled: false,
@@ -625,6 +626,19 @@ fn a_silence_without_length_needs_no_repair() {
         is_of_first_shard: false,
     };
     assert_eq!([NOW - 60, NOW].map(|it| is_repairable(&listed(unix(it)))), [true, false]);
+}
+
+#[test]
+fn samples_that_have_waited_for_their_batch_show_no_slow_clock() {
+    for (age_ms, batch_wait, is_suspected) in
+        [(14_000, 0, true), (14_000, 60, false), (70_000, 60, true)]
+    {
+        let mut snapshot = healthy(NOW);
+        let source = &mut snapshot.seat().sources[0];
+        (source.clock_offset, source.batch_wait) =
+            (Some((-age_ms, ClockBasis::Up)), second(batch_wait));
+        assert_eq!(!findings(&snapshot).is_empty(), is_suspected, "{age_ms} {batch_wait}");
+    }
 }
 
 #[test]

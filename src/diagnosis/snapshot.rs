@@ -277,6 +277,8 @@ pub struct Source {
     pub refusals: Vec<(Refusal, Millis)>,
     /// How far its clock is ahead of ours, in milliseconds, and what shows that.
     pub clock_offset: Option<(i64, ClockBasis)>,
+    /// Its samples may be this old when it sends them, with a right clock.
+    pub batch_wait: Millis,
     pub has_sent_remote_write: bool,
     /// Only known while the ledger reads its requests.
     pub has_sent_up: bool,

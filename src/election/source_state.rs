@@ -80,6 +80,8 @@ pub struct SourceState {
     has_sent_other: AtomicBool,
     /// The silence timeout that the next leader should apply to this source.
     failover_timeout: AtomicU64,
+    /// The longest usual pause between its requests; 0: not known.
+    usual_pause: AtomicU64,
     /// The current silence timeout, or [`NEVER`].
     lost_after: AtomicU64,
     /// The clock offset in milliseconds as read from `up` or inherited, or [`NO_OFFSET`].
@@ -214,6 +216,7 @@ impl SourceState {
             has_announced_write: AtomicBool::new(false),
             has_sent_other: AtomicBool::new(false),
             failover_timeout: AtomicU64::new(RESTART_PROMOTION_GRACE.0),
+            usual_pause: AtomicU64::new(0),
             lost_after: AtomicU64::new(NEVER),
             clock_offset: AtomicI64::new(NO_OFFSET),
             guessed_offset: AtomicI64::new(NO_OFFSET),
@@ -601,9 +604,24 @@ impl SourceState {
     }
 
     /// Returns the grace period for a source to reach a new process: `granted`, capped at two
-    /// scrape intervals plus `expiry` if the interval is known.
+    /// scrape intervals, or two batches, plus `expiry` if the interval is known.
     pub fn reconnect_grace_period(&self, granted: Millis, expiry: Millis) -> Millis {
-        self.interval().map_or(granted, |interval| granted.min(interval.times(2).after(expiry)))
+        let round = self.interval().map(|it| it.max(self.batch_wait()));
+        round.map_or(granted, |round| granted.min(round.times(2).after(expiry)))
+    }
+
+    /// Returns how long an agent may keep a sample for its next batch. A collector can scrape each
+    /// 15 s, and push once a minute.
+    pub fn batch_wait(&self) -> Millis {
+        // Relaxed, here and below: it guards no other data.
+        Millis(if self.is_agent() { self.usual_pause.load(Ordering::Relaxed) } else { 0 })
+    }
+
+    pub fn set_usual_pause(&self, pause: Millis) {
+        // Read first: the cache line is shared.
+        if self.usual_pause.load(Ordering::Relaxed) != pause.0 {
+            self.usual_pause.store(pause.0, Ordering::Relaxed);
+        }
     }
 
     pub fn set_failover_timeout(&self, silence_max: Millis) {

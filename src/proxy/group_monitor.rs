@@ -288,6 +288,7 @@ impl GroupMonitor {
             let Some(pauses) = self.histories.get(&source.id).map(|it| &it.pauses) else {
                 continue;
             };
+            source.set_usual_pause(pauses.usual());
             let silence_max = pauses.lost_after(&connected, expiry).unwrap_or(expiry.expiry_max);
             let silence_max = silence_max.max(RESTART_PROMOTION_GRACE);
             source.set_failover_timeout(source.reconnect_grace_period(silence_max, expiry.expiry));
