@@ -216,6 +216,9 @@ fn a_fill_under_other_labels_shows_no_query_both_forms_and_ends_when_the_promote
                 last.is_some_and(|it| it.0.kind == Kind::Value)
             };
             assert!(!(is_seen(OLD) && is_seen(NEW)), "{scene}: at {now}");
+            // The first fill may use the grace of 20 s.
+            let is_back = now >= Millis(1000 * (interval * back + 20) as u64);
+            assert!(is_seen(OLD) || is_seen(NEW) || !is_back, "{scene}: neither at {now}");
         }
         for time in pair.stored.iter().map(|it| it.0.time) {
             let is_seen = |series| {

@@ -302,7 +302,7 @@ impl Rule<'_> {
     /// Holds a series that comes back after failed scrapes, which were filled in without it.
     ///
     /// The standby's form of it ends once this source has passed the standby's next round. Until then,
-    /// queries would see both.
+    /// queries would see both, and with a longer wait they would see neither.
     pub(super) fn waits_for_other_form(
         &self,
         link: Link,
@@ -313,16 +313,17 @@ impl Rule<'_> {
         let own = sample.source();
         let marker = self.stored.newest.filter(|it| it.is_marker() && it.source() == own)?;
         let failed_from = marker.time() - interval.half();
-        let has_filled = |other: Slot| {
-            self.is_unsent_since(other, failed_from)
-                && self.targets.has_scraped_since(scope, other, failed_from)
-        };
-        let waits = !sample.is_marker()
-            && self.sources.is_promoted(own)
-            && self.others(own).any(has_filled)
-            && !self.is_deliberate_marker(link, marker);
-        let awaited = (own, sample.time() + interval.gap);
-        waits.then(|| self.waits_for_scrapes((link, Reason::AwaitsScrapes), awaited, now))?
+        (!sample.is_marker() && self.sources.is_promoted(own)).then_some(())?;
+        let fills = self.others(own).filter(|it| self.is_unsent_since(*it, failed_from));
+        let filled = fills.filter_map(|it| self.targets.last_good_scrape(scope, it)).max();
+        let filled =
+            filled.filter(|it| *it >= failed_from && !self.is_deliberate_marker(link, marker))?;
+        let next_round = sample.time() + (filled - sample.time()).rem_euclid(interval.ms);
+        self.waits_for_scrapes(
+            (link, Reason::AwaitsScrapes),
+            (own, next_round + interval.half()),
+            now,
+        )
     }
 
     /// Returns the wait of a scrape that may have failed because its source is being stopped.

@@ -370,8 +370,12 @@ impl Targets {
 
     /// Returns whether a source has sent an `up` of a good scrape at this time or later.
     pub fn has_scraped_since(&self, scope: Scope, source: Slot, time: i64) -> bool {
-        let mut logs = self.target(scope).scrapes.iter().filter_map(|it| it.log(source));
-        self.has_up(scope) && logs.any(|it| it.last_good_scrape_time() >= Some(time))
+        self.last_good_scrape(scope, source) >= Some(time)
+    }
+
+    /// Returns the time of a source's last good scrape of a target with `up`.
+    pub fn last_good_scrape(&self, scope: Scope, source: Slot) -> Option<i64> {
+        self.ups(scope).filter_map(|it| it.log(source)?.last_good_scrape_time()).max()
     }
 
     /// Returns whether a stale marker has the same timestamp as a failed scrape of any target. This
