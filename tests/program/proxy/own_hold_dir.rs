@@ -183,6 +183,7 @@ fn the_directory_follows_a_reload_to_another_storage() {
     host.configure(&new);
     first.signal(Signal::HUP);
     until("the directory has the new owner", || owner() != first_owner);
+    first.line_with("read again");
     let start = now_ms() - 10_000;
     let _open = push_to_with_standby_ahead(host.listen, start);
     drop(first);
