@@ -84,7 +84,13 @@ pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Mome
             (**seat.view(), context.groups.first_seat(seat), ledgers.status(seat));
         let failover = ledger.handovers.iter().find(|it| it.seat == seat.id);
         let last = last_handovers.get(&seat.name);
-        let last = last.filter(|it| it.cost.has_common_series == Some(false));
+        let is_placed_apart = |name: &str| context.groups.is_in_other_seat(name, seat);
+        // Senders that have seats of their own by now are both stored.
+        let last = last.filter(|it| {
+            it.cost.has_common_series == Some(false)
+                && !is_placed_apart(&it.from)
+                && !is_placed_apart(&it.to)
+        });
         let mut sources = seat.sources().all.clone();
         sources.sort_by(|one, other| one.name.cmp(&other.name));
         // A source that is forwarded unread may write to several URLs.

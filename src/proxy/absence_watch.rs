@@ -82,7 +82,7 @@ impl RollCall {
             let mut seen = seen.clone();
             for name in roster.names() {
                 let own = seen.get(name).copied();
-                if own < Some(Sighting::New) && has_moved(name, seat, context) {
+                if own < Some(Sighting::New) && context.groups.is_in_other_seat(name, seat) {
                     seen.insert(name, Sighting::NoReplica);
                 } else if own.is_none() {
                     seen.insert(name, self.sighting_of_unknown(name, roster, &expiry, at));
@@ -115,15 +115,4 @@ impl RollCall {
             false => Sighting::Lost { last_heard: at.unix_now },
         }
     }
-}
-
-/// Returns whether another seat of the group has a source of this name.
-fn has_moved(
-    name: &str,
-    seat: &Arc<GroupState>,
-    LedgerContext { groups, .. }: &LedgerContext,
-) -> bool {
-    let mut others =
-        groups.seats_of(&groups.first_seat(seat)).into_iter().filter(|it| it.id != seat.id);
-    others.any(|it| it.sources().all.iter().any(|it| *it.name_without_port == *name))
 }

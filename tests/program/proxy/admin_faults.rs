@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::proxy::actions::{Source, command};
 use crate::proxy::admin::*;
 use crate::proxy::handover::{await_hand_overs, long_ago_ms, write};
+use crate::proxy::storage::series;
 use crate::support::*;
 
 /// Some faults take half a minute to be told from a restart.
@@ -181,5 +182,16 @@ fn sources_without_common_series_are_named_after_their_first_hand_over() {
     let part = "senders 'a' and 'b' have no series in common";
     await_fault(&proxy, "no_common_series", part, pause);
     assert_eq!(status(&proxy)["handovers"][0]["common_series"], false);
+    let (mut a, mut at) = (proxy.connect(), at + 2000);
+    until("both have seats of their own, which ends the fault", || {
+        at += 1000;
+        for (client, name, weight) in [(&mut a, "a", 5), (&mut b, "b", 1)] {
+            let body = series(&[("__name__", "up"), ("job", name)], at);
+            let body = snappy::encode(&body).expect("a small message");
+            client.ask(&remote_write(name, weight, "prometheus.WriteRequest", &body));
+        }
+        std::thread::sleep(Duration::from_millis(300));
+        status(&proxy)["groups"][1].is_object() && count(&proxy, "no_common_series") == 0.0
+    });
     proxy.running.stop();
 }
