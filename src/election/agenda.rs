@@ -15,6 +15,7 @@ use crossbeam::queue::SegQueue;
 
 use crate::base::time::Millis;
 use crate::election::source::GroupId;
+use crate::runtime::published::Published;
 
 /// The groups of one thread, each with the time of its next visit. `T` is the thread's state for a
 /// group.
@@ -173,6 +174,16 @@ impl Bell {
     /// See [`Agenda::last_round`]. Zero while no agenda follows the group.
     pub fn last_round(&self, duty: Duty) -> Millis {
         self.wires[duty as usize].inbox.get().map_or(Millis(0), |it| it.last_round())
+    }
+
+    /// Sets a value, and rings if that is a change. Returns whether it is.
+    #[inline]
+    pub fn publish<T: Copy + PartialEq>(&self, cell: &Published<T>, value: T) -> bool {
+        let is_change = cell.set(value);
+        if is_change {
+            self.ring();
+        }
+        is_change
     }
 }
 

@@ -133,9 +133,10 @@ pub enum Disproof {
 }
 
 /// Whether the targets of a source go on, in a group with several seats.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TargetsFate {
     /// The source scrapes nothing, or its group has one seat.
+    #[default]
     Unwatched,
     /// It sends them, or has been lost too recently to tell.
     Watched,

@@ -7,10 +7,9 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use crossbeam::atomic::AtomicCell;
 use crossbeam::utils::CachePadded;
 
 use crate::base::limits::{RESTART_PROMOTION_GRACE, UP_TIMEOUT};
@@ -27,15 +26,13 @@ use crate::election::source::{
 };
 use crate::election::start::PublishedStart;
 use crate::election::tenant_hints::{CredentialLog, DestinationLog};
+use crate::runtime::published::Published;
 use crate::wire::http::head::Persistence;
 use crate::wire::remote_write::announcement::{BodyKind, Intent};
 use crate::wire::remote_write::samples::Reading;
 
 /// Value of `attached_connections` for a forgotten source: no connection may attach any more.
 const ATTACHED_FORGOTTEN: u32 = u32::MAX;
-
-/// Value of `lost_after` while the source cannot be lost.
-const NEVER: u64 = u64::MAX;
 
 /// Marks a missing clock offset or clock reading.
 const NO_OFFSET: i64 = i64::MIN;
@@ -60,70 +57,90 @@ pub struct SourceState {
     pub mirror: MirrorState,
     /// Number of its connections, over all cores; or [`ATTACHED_FORGOTTEN`].
     attached_connections: AtomicU32,
-    /// The source's requests arrive over a load balancer's shared connections.
-    is_behind_balancer: AtomicBool,
-    /// The latest request ends its connection, whether the source, a proxy or this node asked for
-    /// it.
-    has_ended_connection: AtomicBool,
-    path: AtomicCell<Path>,
-    weight: AtomicU64,
-    sends_remote_write: AtomicBool,
-    /// The source has sent this process a request that only reads, or one with data of any kind.
-    has_read: AtomicBool,
-    has_written: AtomicBool,
-    /// The data was recognised as metrics, and so is not from a scanner.
-    has_sent_metrics: AtomicBool,
-    /// The `User-Agent` of the latest remote write names a program without a database.
-    is_agent: AtomicBool,
-    /// The source has sent remote write, merged or not; and data in another protocol.
-    has_announced_write: AtomicBool,
-    has_sent_other: AtomicBool,
-    /// The silence timeout that the next leader should apply to this source.
-    failover_timeout: AtomicU64,
-    /// The longest usual pause between its requests; 0: not known.
-    usual_pause: AtomicU64,
-    /// The current silence timeout, or [`NEVER`].
-    lost_after: AtomicU64,
+    requests: RequestFacts,
+    address: ArcSwap<SocketAddr>,
+    findings: TickerFindings,
+    placement: Placement,
+    takeover: Takeover,
     /// The clock offset in milliseconds as read from `up` or inherited, or [`NO_OFFSET`].
-    clock_offset: AtomicI64,
+    clock_offset: Published<i64>,
     /// The clock offset as read from other samples, or [`NO_OFFSET`].
-    guessed_offset: AtomicI64,
+    guessed_offset: Published<i64>,
     /// How far the first `up` was ahead of its arrival; at least 0. It caps `guessed_offset`.
     first_up_ahead_ms: AtomicI64,
     /// Arrival of the last `up` in Unix milliseconds, to within a second; or [`NO_UP`].
     last_up_at: AtomicI64,
-    address: ArcSwap<SocketAddr>,
-    /// When the grace period began in which a source of another node may reconnect to this one.
-    expected_since: AtomicU64,
-    /// The length of the grace period for reconnecting, in milliseconds.
-    expected_within: AtomicU64,
-    /// The source's state as reported by another leader, or by the process before a restart.
-    inherited: ArcSwapOption<InheritedSource>,
-    /// Time of the source's last request, as of when the ticker last found it lost.
-    lost_at: AtomicU64,
-    /// Since when the ticker has found the source live without a break; 0 while it has not.
-    live_since: AtomicU64,
-    /// When the ticker first found the source live; 0 until then.
-    first_live_at: AtomicU64,
-    start: AtomicCell<PublishedStart>,
-    /// The source has sent results of recording rules, or alerts.
-    has_rules: AtomicBool,
-    /// The source's shortest scrape interval; 0: not known.
-    interval: AtomicU64,
-    /// The seat that the source belongs to has been determined.
-    is_placed: AtomicBool,
-    /// The best of its requests to this process. `None` before the first.
-    certainty: AtomicCell<Option<Certainty>>,
-    disproof: AtomicCell<Option<Disproof>>,
-    /// An endpoint has taken some of its samples since the timeline last looked.
-    was_accepted: AtomicBool,
-    targets_fate: AtomicCell<TargetsFate>,
-    /// Id of the seat that the source was moved to; 0 if it was never moved.
-    seat: AtomicU64,
-    /// Consecutive overlap counts in which the source lacked too many of a replica's series.
-    lacking_series_streak: AtomicU32,
     cores: Box<[CachePadded<CoreActivity>]>,
     bell: Arc<Bell>,
+}
+
+/// The facts that the source's requests have shown. The cores write them.
+#[derive(Debug, Default)]
+struct RequestFacts {
+    weight: Published<Weight>,
+    /// The source's requests arrive over a load balancer's shared connections.
+    is_behind_balancer: Published<bool>,
+    /// The latest request ends its connection, whether the source, a proxy or this node asked for it.
+    has_ended_connection: Published<bool>,
+    path: Published<Path>,
+    /// The best of its requests to this process. `None` before the first.
+    certainty: Published<Option<Certainty>>,
+    disproof: Published<Option<Disproof>>,
+    sends_remote_write: Published<bool>,
+    /// The source has sent this process a request that only reads, or one with data of any kind.
+    has_read: Published<bool>,
+    has_written: Published<bool>,
+    /// The data was recognised as metrics, and so is not from a scanner.
+    has_sent_metrics: Published<bool>,
+    /// The `User-Agent` of the latest remote write names a program without a database.
+    is_agent: Published<bool>,
+    /// The source has sent remote write, merged or not; and data in another protocol.
+    has_announced_write: Published<bool>,
+    has_sent_other: Published<bool>,
+    /// The source has sent results of recording rules, or alerts.
+    has_rules: Published<bool>,
+    /// An endpoint has taken some of its samples since the timeline last looked.
+    was_accepted: Published<bool>,
+}
+
+/// The ticker's findings about the source. A time or span of 0 is not known.
+#[derive(Debug, Default)]
+struct TickerFindings {
+    /// The current silence timeout. 0 while the source can't be lost.
+    lost_after: Published<Millis>,
+    /// The silence timeout that the next leader should apply to this source.
+    failover_timeout: Published<Millis>,
+    /// The longest usual pause between its requests.
+    usual_pause: Published<Millis>,
+    /// Time of the source's last request, as of when it was last found lost.
+    lost_at: Published<Millis>,
+    /// Since when the source has been live without a break; 0 while it is lost.
+    live_since: Published<Millis>,
+    first_live_at: Published<Millis>,
+    start: Published<PublishedStart>,
+}
+
+/// The ledger's findings, from comparing the source with the others of its group.
+#[derive(Debug, Default)]
+struct Placement {
+    /// The source's shortest scrape interval; 0: not known.
+    interval: Published<Millis>,
+    /// The seat that the source belongs to has been determined.
+    is_placed: Published<bool>,
+    /// Id of the seat that the source was moved to; 0 if it was never moved.
+    seat: Published<u64>,
+    targets_fate: Published<TargetsFate>,
+    /// Consecutive overlap counts in which the source lacked too many of a replica's series.
+    lacking_series_streak: Published<u8>,
+}
+
+/// The source's past with another leader, or with the process before a restart.
+#[derive(Debug, Default)]
+struct Takeover {
+    /// The start and the length of the grace period in which the source may reconnect to this node.
+    expected_since: Published<Millis>,
+    expected_within: Published<Millis>,
+    inherited: ArcSwapOption<InheritedSource>,
 }
 
 /// A source's activity on one core. Only that core writes it.
@@ -204,41 +221,18 @@ impl SourceState {
             destinations: DestinationLog::default(),
             mirror: MirrorState::default(),
             attached_connections: AtomicU32::new(0),
-            is_behind_balancer: AtomicBool::new(false),
-            has_ended_connection: AtomicBool::new(false),
-            path: AtomicCell::default(),
-            weight: AtomicU64::new(heard.0.0),
-            sends_remote_write: AtomicBool::new(false),
-            has_read: AtomicBool::new(false),
-            has_written: AtomicBool::new(false),
-            has_sent_metrics: AtomicBool::new(false),
-            is_agent: AtomicBool::new(false),
-            has_announced_write: AtomicBool::new(false),
-            has_sent_other: AtomicBool::new(false),
-            failover_timeout: AtomicU64::new(RESTART_PROMOTION_GRACE.0),
-            usual_pause: AtomicU64::new(0),
-            lost_after: AtomicU64::new(NEVER),
-            clock_offset: AtomicI64::new(NO_OFFSET),
-            guessed_offset: AtomicI64::new(NO_OFFSET),
+            requests: RequestFacts { weight: Published::new(heard.0), ..RequestFacts::default() },
+            address: ArcSwap::from_pointee(heard.1),
+            findings: TickerFindings {
+                failover_timeout: Published::new(RESTART_PROMOTION_GRACE),
+                ..TickerFindings::default()
+            },
+            placement: Placement::default(),
+            takeover: Takeover::default(),
+            clock_offset: Published::new(NO_OFFSET),
+            guessed_offset: Published::new(NO_OFFSET),
             first_up_ahead_ms: AtomicI64::new(0),
             last_up_at: AtomicI64::new(NO_UP),
-            address: ArcSwap::from_pointee(heard.1),
-            expected_since: AtomicU64::new(0),
-            expected_within: AtomicU64::new(0),
-            inherited: ArcSwapOption::empty(),
-            lost_at: AtomicU64::new(0),
-            live_since: AtomicU64::new(0),
-            first_live_at: AtomicU64::new(0),
-            start: AtomicCell::default(),
-            has_rules: AtomicBool::new(false),
-            interval: AtomicU64::new(0),
-            is_placed: AtomicBool::new(false),
-            certainty: AtomicCell::new(None),
-            disproof: AtomicCell::new(None),
-            was_accepted: AtomicBool::new(false),
-            targets_fate: AtomicCell::new(TargetsFate::Unwatched),
-            seat: AtomicU64::new(0),
-            lacking_series_streak: AtomicU32::new(0),
             cores: (0..cores).map(|_| CachePadded::new(CoreActivity::new())).collect(),
             bell,
         }
@@ -255,8 +249,7 @@ impl SourceState {
         if attached_connections.is_err() {
             return false;
         }
-        // Relaxed: the weight guards no other data; the next tick reads it.
-        self.weight.store(weight.0, Ordering::Relaxed);
+        self.requests.weight.set(weight);
         self.address.store(Arc::new(address));
         self.bell.ring();
         true
@@ -272,11 +265,7 @@ impl SourceState {
 
     /// Records that the source uses a shared connection, so its own connection state is unknown.
     pub fn on_shared_connection(&self) {
-        // Relaxed: it guards no other data. Read first: all cores share the cache line.
-        if !self.is_behind_balancer.load(Ordering::Relaxed) {
-            self.is_behind_balancer.store(true, Ordering::Relaxed);
-            self.bell.ring();
-        }
+        self.bell.publish(&self.requests.is_behind_balancer, true);
     }
 
     /// Records whether a request ends its connection. If so, being disconnected until the next
@@ -285,25 +274,18 @@ impl SourceState {
         // A source that is identified by its connection cannot come back.
         let has_ended =
             persistence == Persistence::Close && !matches!(self.name, SourceName::Connection(..));
-        // Relaxed: it guards no other data. Read first: all cores share the cache line.
-        if self.has_ended_connection.load(Ordering::Relaxed) != has_ended {
-            self.has_ended_connection.store(has_ended, Ordering::Relaxed);
-            self.bell.ring();
-        }
+        self.bell.publish(&self.requests.has_ended_connection, has_ended);
     }
 
     /// Records the way of a request.
     pub fn on_path(&self, path: Path) {
-        // Read first: all cores share the cache line.
-        if self.path.load() != path {
-            self.path.store(path);
-        }
+        self.requests.path.set(path);
     }
 
     /// Records that nodes have come or gone. A source that was lost before has not lost its connections to that.
     pub fn on_members_changed(&self) {
-        if self.is_live() && self.path.compare_exchange(Path::Relayed, Path::Interrupted).is_ok() {
-            self.bell.ring();
+        if self.is_live() && self.requests.path.get() == Path::Relayed {
+            self.bell.publish(&self.requests.path, Path::Interrupted);
         }
     }
 
@@ -335,27 +317,25 @@ impl SourceState {
 
     /// Returns the best of its requests to this process. `None`: it is known only from records.
     pub fn certainty(&self) -> Option<Certainty> {
-        self.certainty.load()
+        self.requests.certainty.get()
     }
 
     pub fn on_certainty(&self, certainty: Certainty) {
-        // Read first: all cores share the cache line. If two race, the next request mends it.
+        // If two cores race, the next request mends it.
         if self.certainty() < Some(certainty) {
-            self.certainty.store(Some(certainty));
-            self.disproof.store(None);
-            self.bell.ring();
+            self.requests.disproof.set(None);
+            self.bell.publish(&self.requests.certainty, Some(certainty));
         }
     }
 
     /// Records that the source stands for no sender, until a request shows otherwise.
     pub fn on_disproved(&self, disproof: Disproof) {
-        self.certainty.store(Some(Certainty::Guessed));
-        self.disproof.store(Some(disproof));
-        self.bell.ring();
+        self.requests.certainty.set(Some(Certainty::Guessed));
+        self.bell.publish(&self.requests.disproof, Some(disproof));
     }
 
     pub fn disproof(&self) -> Option<Disproof> {
-        self.disproof.load()
+        self.requests.disproof.get()
     }
 
     /// Returns when its last request reached this process. A source that is only expected has none.
@@ -371,14 +351,11 @@ impl SourceState {
     }
 
     pub fn targets_fate(&self) -> TargetsFate {
-        self.targets_fate.load()
+        self.placement.targets_fate.get()
     }
 
     pub fn set_targets_fate(&self, fate: TargetsFate) {
-        if self.targets_fate() != fate {
-            self.targets_fate.store(fate);
-            self.bell.ring();
-        }
+        self.bell.publish(&self.placement.targets_fate, fate);
     }
 
     /// Counts a standby's request that is acknowledged without being kept.
@@ -432,88 +409,66 @@ impl SourceState {
 
     /// Returns whether the source's seat has been determined.
     pub fn is_placed(&self) -> bool {
-        // Relaxed: it guards no other data.
-        self.is_placed.load(Ordering::Relaxed)
+        self.placement.is_placed.get()
     }
 
     /// Records that the source's seat has been determined.
     pub fn on_placed(&self) {
-        if raise(&self.is_placed) {
-            self.bell.ring();
-        }
+        self.bell.publish(&self.placement.is_placed, true);
     }
 
     /// Marks the source's seat as undetermined, because another node now leads and assigns seats.
     pub fn clear_placement(&self) {
-        // Relaxed: see `is_placed`.
-        if self.is_placed.swap(false, Ordering::Relaxed) {
-            self.bell.ring();
-        }
+        self.bell.publish(&self.placement.is_placed, false);
     }
 
     /// Returns false if the source has moved to another seat, and must be looked up again.
     pub fn is_in_seat(&self, group: GroupId) -> bool {
-        // Relaxed: a request that sees a stale value still reaches the same ledger.
-        [0, group.0].contains(&self.seat.load(Ordering::Relaxed))
+        // A request that sees a stale value still reaches the same ledger.
+        [0, group.0].contains(&self.placement.seat.get())
     }
 
     /// Records that the source has moved to the seat `to`.
     pub fn on_moved(&self, to: GroupId) {
-        // Relaxed: see `is_in_seat`.
-        self.seat.store(to.0, Ordering::Relaxed);
-        self.bell.ring();
+        self.bell.publish(&self.placement.seat, to.0);
     }
 
     /// Returns whether two overlap counts in a row found the source lacking a replica's series. One
     /// is not enough: a source that has just started has not scraped all of its targets.
     pub fn lacks_series(&self) -> bool {
-        // Relaxed: see `is_placed`.
-        self.lacking_series_streak.load(Ordering::Relaxed) > 1
+        self.placement.lacking_series_streak.get() > 1
     }
 
     /// Returns whether only the last overlap count found the source lacking series.
     pub fn may_lack_series(&self) -> bool {
-        // Relaxed: see `is_placed`.
-        self.lacking_series_streak.load(Ordering::Relaxed) == 1
+        self.placement.lacking_series_streak.get() == 1
     }
 
     /// Records whether the latest comparison found the source lacking too many of a replica's
     /// series.
     pub fn on_overlap_count(&self, lacks_series: bool) {
-        // Relaxed: it has one writer.
-        let before = self.lacking_series_streak.load(Ordering::Relaxed);
-        let now = if lacks_series { (before + 1).min(2) } else { 0 };
-        self.lacking_series_streak.store(now, Ordering::Relaxed);
-        self.bell.ring();
+        let streak = &self.placement.lacking_series_streak;
+        self.bell.publish(streak, if lacks_series { (streak.get() + 1).min(2) } else { 0 });
     }
 
     /// Marks the source as lost. `last_heard` is the time of its last request.
     pub fn on_lost(&self, last_heard: Millis) {
-        // Relaxed: it guards no data. A concurrent request has a later time, and keeps the source
-        // live.
-        if self.lost_at.swap(last_heard.0, Ordering::Relaxed) != last_heard.0 {
-            self.bell.ring();
-        }
+        // A concurrent request has a later time, and keeps the source live.
+        self.bell.publish(&self.findings.lost_at, last_heard);
     }
 
     /// True if the source was heard, or is expected, and has not been found lost since.
     pub fn is_live(&self) -> bool {
-        // Relaxed: see `on_lost`.
-        self.presence().last_heard.0 > self.lost_at.load(Ordering::Relaxed)
+        self.presence().last_heard > self.findings.lost_at.get()
     }
 
     /// Returns the source's shortest scrape interval, if the ledger knows it.
     pub fn interval(&self) -> Option<Millis> {
-        // Relaxed: it guards no other data.
-        Some(Millis(self.interval.load(Ordering::Relaxed))).filter(|it| *it > Millis(0))
+        Some(self.placement.interval.get()).filter(|it| *it > Millis(0))
     }
 
     pub fn set_interval(&self, interval: Millis) {
-        // Relaxed: it guards no other data. Read first: the cache line is shared.
-        if self.interval() != Some(interval) {
-            self.interval.store(interval.0, Ordering::Relaxed);
-            self.bell.ring();
-        }
+        self.bell.publish(&self.placement.interval, interval);
     }
 
     /// Returns the number of complete requests on all cores.
@@ -525,18 +480,16 @@ impl SourceState {
     /// Returns the silence timeout as of the last tick, or `None` if the source could not be lost
     /// then.
     pub fn lost_after(&self) -> Option<Millis> {
-        // Relaxed: it guards no other data.
-        let after = self.lost_after.load(Ordering::Relaxed);
-        (after != NEVER).then_some(Millis(after))
+        Some(self.findings.lost_after.get()).filter(|it| *it > Millis(0))
     }
 
     /// Records the ticker's finding. A loss starts the failback delay again.
     pub fn on_checked(&self, is_live: bool, now: Millis) {
-        // Relaxed: it has one writer, and guards no other data. Read first: the cache line is shared.
-        if is_live != (self.live_since.load(Ordering::Relaxed) > 0) {
-            self.live_since.store(if is_live { now.0 } else { 0 }, Ordering::Relaxed);
-            if self.first_live_at.load(Ordering::Relaxed) == 0 {
-                self.first_live_at.store(now.0, Ordering::Relaxed);
+        let TickerFindings { live_since, first_live_at, .. } = &self.findings;
+        if is_live != self.live_since().is_some() {
+            live_since.set(if is_live { now } else { Millis(0) });
+            if first_live_at.get() == Millis(0) {
+                first_live_at.set(now);
             }
             self.bell.ring_for(Duty::Ledger);
         }
@@ -544,15 +497,13 @@ impl SourceState {
 
     /// Returns when the source last appeared or came back. `None` while it is lost.
     pub fn live_since(&self) -> Option<Millis> {
-        // Relaxed: see `on_checked`.
-        Some(Millis(self.live_since.load(Ordering::Relaxed))).filter(|it| it.0 > 0)
+        Some(self.findings.live_since.get()).filter(|it| *it > Millis(0))
     }
 
     /// Returns the time between the source's first and last request to this process.
     pub fn heard_for(&self) -> Millis {
-        // Relaxed: see `on_checked`.
-        let first = Some(self.first_live_at.load(Ordering::Relaxed)).filter(|it| *it > 0);
-        first.map_or(Millis(0), |it| self.presence().last_heard.since(Millis(it)))
+        let first = Some(self.findings.first_live_at.get()).filter(|it| *it > Millis(0));
+        first.map_or(Millis(0), |it| self.presence().last_heard.since(it))
     }
 
     /// Returns whether the source has been back for less than `delay`.
@@ -561,27 +512,22 @@ impl SourceState {
     }
 
     pub fn start(&self) -> PublishedStart {
-        self.start.load()
+        self.findings.start.get()
     }
 
     pub fn set_start(&self, start: PublishedStart) {
-        // Read first: the cache line is shared.
-        if self.start() != start {
-            self.start.store(start);
+        if self.findings.start.set(start) {
             self.bell.ring_for(Duty::Ledger);
         }
     }
 
     /// Returns whether the source has sent results of recording rules, or alerts.
     pub fn has_rules(&self) -> bool {
-        // Relaxed: it guards no other data.
-        self.has_rules.load(Ordering::Relaxed)
+        self.requests.has_rules.get()
     }
 
     pub fn on_rule_result(&self) {
-        if raise(&self.has_rules) {
-            self.bell.ring();
-        }
+        self.bell.publish(&self.requests.has_rules, true);
     }
 
     /// Returns whether the source has been silent for longer than its timeout.
@@ -590,17 +536,13 @@ impl SourceState {
     }
 
     pub fn set_lost_after(&self, after: Option<Millis>) {
-        // Relaxed: it guards no other data. Read first: the cache line is shared.
-        if self.lost_after() != after {
-            self.lost_after.store(after.map_or(NEVER, |after| after.0), Ordering::Relaxed);
-        }
+        self.findings.lost_after.set(after.unwrap_or_default());
     }
 
     /// Returns the silence timeout for a new leader to use, since it will not know the source's
     /// pauses.
     pub fn failover_timeout(&self) -> Millis {
-        // Relaxed: it guards no other data.
-        Millis(self.failover_timeout.load(Ordering::Relaxed))
+        self.findings.failover_timeout.get()
     }
 
     /// Returns the grace period for a source to reach a new process: `granted`, capped at two
@@ -613,69 +555,59 @@ impl SourceState {
     /// Returns how long an agent may keep a sample for its next batch. A collector can scrape each
     /// 15 s, and push once a minute.
     pub fn batch_wait(&self) -> Millis {
-        // Relaxed, here and below: it guards no other data.
-        Millis(if self.is_agent() { self.usual_pause.load(Ordering::Relaxed) } else { 0 })
+        if self.is_agent() { self.findings.usual_pause.get() } else { Millis(0) }
     }
 
     pub fn set_usual_pause(&self, pause: Millis) {
-        // Read first: the cache line is shared.
-        if self.usual_pause.load(Ordering::Relaxed) != pause.0 {
-            self.usual_pause.store(pause.0, Ordering::Relaxed);
-        }
+        self.findings.usual_pause.set(pause);
     }
 
     pub fn set_failover_timeout(&self, silence_max: Millis) {
-        // Relaxed: it guards no other data. Read first: the cache line is shared.
-        if self.failover_timeout() != silence_max {
-            self.failover_timeout.store(silence_max.0, Ordering::Relaxed);
+        if self.findings.failover_timeout.set(silence_max) {
             self.bell.ring_for(Duty::Gossip);
         }
     }
 
     /// Gives a source that was sending to another node `silence_max` to reach this node.
     pub fn expect(&self, now: Millis, silence_max: Millis) {
-        // Relaxed: a tick that sees only one of the two values sees both next time.
-        self.expected_within.store(silence_max.0, Ordering::Relaxed);
-        self.expected_since.store(now.0, Ordering::Relaxed);
+        self.takeover.expected_within.set(silence_max);
+        self.takeover.expected_since.set(now);
         self.bell.ring();
     }
 
     /// Records that an endpoint has taken samples of this source.
     pub fn on_accepted(&self) {
-        // Relaxed, here and below: the flag guards no other data. The load keeps the cache line shared.
-        if !self.was_accepted.load(Ordering::Relaxed) {
-            self.was_accepted.store(true, Ordering::Relaxed);
-        }
+        self.requests.was_accepted.set(true);
     }
 
     /// Returns whether an endpoint has taken samples of this source since the last call.
     pub fn take_accepted(&self) -> bool {
-        self.was_accepted.swap(false, Ordering::Relaxed)
+        self.requests.was_accepted.set(false)
     }
 
     /// Stores a summary from another process. If two cores race, either summary will do.
     pub fn on_inherited(&self, inherited: InheritedSource) {
-        let merged = match self.inherited.load().as_deref() {
+        let merged = match self.takeover.inherited.load().as_deref() {
             Some(before) => inherited.after(before),
             None => inherited,
         };
-        self.inherited.store(Some(Arc::new(merged)));
+        self.takeover.inherited.store(Some(Arc::new(merged)));
     }
 
     /// Returns the source's state as reported by another leader, or by the process before a
     /// restart.
     pub fn inherited(&self) -> Option<Arc<InheritedSource>> {
-        self.inherited.load_full()
+        self.takeover.inherited.load_full()
     }
 
     pub fn forget_inherited(&self) {
-        self.inherited.store(None);
+        self.takeover.inherited.store(None);
     }
 
     /// Returns whether another leader or an earlier process has reported this source recently:
     /// within `span`, or within the time for which the source may be silent, if that is longer.
     pub fn was_inherited_within(&self, span: Millis, now: Millis) -> bool {
-        let inherited = self.inherited.load();
+        let inherited = self.takeover.inherited.load();
         inherited
             .as_ref()
             .is_some_and(|it| now.since(it.inherited_at) < span.max(it.summary.silence_max))
@@ -683,69 +615,55 @@ impl SourceState {
 
     /// Records a request's intent. Returns whether it is the source's first of that kind.
     pub fn on_intent(&self, intent: Intent) -> bool {
+        let RequestFacts { has_sent_metrics, has_read, has_written, .. } = &self.requests;
         if intent == Intent::Metrics {
-            raise(&self.has_sent_metrics);
+            has_sent_metrics.set(true);
         }
-        let is_first =
-            raise(if intent == Intent::Read { &self.has_read } else { &self.has_written });
-        if is_first {
-            self.bell.ring();
-        }
-        is_first
+        self.bell.publish(if intent == Intent::Read { has_read } else { has_written }, true)
     }
 
     pub fn has_sent_metrics(&self) -> bool {
-        // Relaxed, here and below: the flags guard no other data.
-        self.has_sent_metrics.load(Ordering::Relaxed)
+        self.requests.has_sent_metrics.get()
     }
 
     /// Records the protocol of a request with data.
     pub fn on_body(&self, kind: BodyKind) {
-        let flag =
-            if kind == BodyKind::Other { &self.has_sent_other } else { &self.has_announced_write };
-        if raise(flag) {
-            self.bell.ring();
-        }
+        let RequestFacts { has_sent_other, has_announced_write, .. } = &self.requests;
+        self.bell.publish(
+            if kind == BodyKind::Other { has_sent_other } else { has_announced_write },
+            true,
+        );
     }
 
     pub fn has_sent_remote_write(&self) -> bool {
-        self.has_announced_write.load(Ordering::Relaxed)
-            || self.sends_remote_write.load(Ordering::Relaxed)
+        self.requests.has_announced_write.get() || self.requests.sends_remote_write.get()
     }
 
     /// Returns whether the source has sent data that is not remote write.
     pub fn has_sent_other(&self) -> bool {
-        self.has_sent_other.load(Ordering::Relaxed)
+        self.requests.has_sent_other.get()
     }
 
     pub fn set_agent(&self, is_agent: bool) {
-        // Read first: all cores share the cache line.
-        if self.is_agent.load(Ordering::Relaxed) != is_agent {
-            self.is_agent.store(is_agent, Ordering::Relaxed);
-        }
+        self.requests.is_agent.set(is_agent);
     }
 
     /// Returns whether the source has no database, by its `User-Agent` or by sending no remote write.
     pub fn is_agent(&self) -> bool {
-        self.is_agent.load(Ordering::Relaxed)
-            || self.has_sent_other() && !self.has_sent_remote_write()
+        self.requests.is_agent.get() || self.has_sent_other() && !self.has_sent_remote_write()
     }
 
     pub fn is_writer(&self) -> bool {
-        self.has_written.load(Ordering::Relaxed) || self.sends_remote_write.load(Ordering::Relaxed)
+        self.requests.has_written.get() || self.requests.sends_remote_write.get()
     }
 
     /// Returns whether the source has sent requests, but never any data.
     pub fn is_reader(&self) -> bool {
-        self.has_read.load(Ordering::Relaxed) && !self.is_writer()
+        self.requests.has_read.get() && !self.is_writer()
     }
 
     pub fn on_remote_write(&self) {
-        // Relaxed: see `attach`. Read first: all cores share the cache line.
-        if !self.sends_remote_write.load(Ordering::Relaxed) {
-            self.sends_remote_write.store(true, Ordering::Relaxed);
-            self.bell.ring();
-        }
+        self.bell.publish(&self.requests.sends_remote_write, true);
     }
 
     /// Reads the source's clock and progress from a request that has just arrived.
@@ -842,15 +760,15 @@ impl SourceState {
             (ClockBasis::Up, None) => {}
             (ClockBasis::Up, Some(_)) => self.set_clock_offset_ms(offset_ms),
             (ClockBasis::AnySample, _) => {
-                store_offset(&self.guessed_offset, offset_ms);
-                store_offset(&self.clock_offset, None);
+                self.guessed_offset.set(offset_ms.unwrap_or(NO_OFFSET));
+                self.clock_offset.set(NO_OFFSET);
             }
         }
     }
 
     pub fn set_clock_offset_ms(&self, offset_ms: Option<i64>) {
-        store_offset(&self.clock_offset, offset_ms);
-        store_offset(&self.guessed_offset, None);
+        self.clock_offset.set(offset_ms.unwrap_or(NO_OFFSET));
+        self.guessed_offset.set(NO_OFFSET);
     }
 
     /// Returns the newest sample timestamp on any core. Future timestamps are capped at their
@@ -863,9 +781,8 @@ impl SourceState {
 
     /// Returns the source as its latest request showed it.
     pub fn heard(&self) -> HeardSource {
-        // Relaxed: see `attach`.
-        let weight = Weight(self.weight.load(Ordering::Relaxed));
-        let payload = match self.sends_remote_write.load(Ordering::Relaxed) {
+        let weight = self.requests.weight.get();
+        let payload = match self.requests.sends_remote_write.get() {
             true => Payload::RemoteWrite,
             false => Payload::Other,
         };
@@ -882,9 +799,9 @@ impl SourceState {
         };
         let last_answer = traces(|core| &core.last_answer_stamp);
         let last_heard = Millis(traces(|core| &core.last_heard));
-        let expected = Millis(self.expected_since.load(Ordering::Relaxed));
+        let expected = self.takeover.expected_since.get();
         let granted = match last_heard < expected {
-            true => Millis(self.expected_within.load(Ordering::Relaxed)),
+            true => self.takeover.expected_within.get(),
             false => Millis(0),
         };
         Presence {
@@ -894,32 +811,18 @@ impl SourceState {
             connected: !matches!(
                 self.attached_connections.load(Ordering::Relaxed),
                 0 | ATTACHED_FORGOTTEN
-            ) || self.is_behind_balancer.load(Ordering::Relaxed)
-                || self.has_ended_connection.load(Ordering::Relaxed),
+            ) || self.requests.is_behind_balancer.get()
+                || self.requests.has_ended_connection.get(),
             ends_connections: false,
-            path: self.path.load(),
+            path: self.requests.path.get(),
             in_flight,
             refused: last_answer % 4 != SenderReaction::Done as u64,
         }
     }
 }
 
-/// Sets a flag, and returns whether it was clear.
-fn raise(flag: &AtomicBool) -> bool {
-    // Relaxed: it guards no other data. Read first: all cores share the cache line.
-    !flag.load(Ordering::Relaxed) && !flag.swap(true, Ordering::Relaxed)
-}
-
-fn load_offset(offset: &AtomicI64) -> Option<i64> {
-    // Relaxed: it guards no other data.
-    Some(offset.load(Ordering::Relaxed)).filter(|it| *it != NO_OFFSET)
-}
-
-fn store_offset(offset: &AtomicI64, offset_ms: Option<i64>) {
-    // Relaxed: it guards no other data. Read first: the cache line is shared.
-    if load_offset(offset) != offset_ms {
-        offset.store(offset_ms.unwrap_or(NO_OFFSET), Ordering::Relaxed);
-    }
+fn load_offset(offset: &Published<i64>) -> Option<i64> {
+    Some(offset.get()).filter(|it| *it != NO_OFFSET)
 }
 
 #[cfg(test)]

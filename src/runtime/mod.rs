@@ -13,6 +13,7 @@ pub mod own_names;
 pub mod pending_replies;
 pub mod planted_panic;
 pub mod process;
+pub mod published;
 pub mod race;
 pub mod remembered_names;
 pub mod resolver;
