@@ -187,8 +187,9 @@ impl ConnectionHabit {
     /// Records that a connection survived `silence`. If an earlier connection closed sooner than
     /// that, the cause was a restart and not a habit.
     fn on_connection_survived(&mut self, silence: Millis) {
+        let jitter = |end: Millis| TICK_100MS.times(2).max(Millis(end.0 / 16));
         self.usual_close_after =
-            self.usual_close_after.filter(|end| silence <= end.after(TICK_100MS.times(2)));
+            self.usual_close_after.filter(|end| silence <= end.after(jitter(*end)));
     }
 
     /// Returns whether the connection seems to have hit an idle timeout: it closed after a long
@@ -558,6 +559,7 @@ mod tests {
         for kept in [10_000, 30_000, 50_000] {
             let mut pauses = PauseHistory::new(Millis(0));
             for round in 0..5 {
+                let kept = kept + round % 2 * 500;
                 let idle =
                     come_and_go(&mut pauses, round * 60_000, (round + 1) * 60_000, 60_000, kept);
                 assert_eq!(
