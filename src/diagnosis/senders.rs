@@ -7,7 +7,7 @@ use crate::diagnosis::command::ctl_command;
 use crate::diagnosis::replicas;
 use crate::diagnosis::snapshot::{Seat, Snapshot, Source, Time};
 use crate::diagnosis::words::{OF_FIRST_SHARD, describe_group, describe_replicas};
-use crate::election::group_state::LostGroup;
+use crate::election::roster::LostGroup;
 use crate::election::source::{Certainty, GroupName, TargetsFate};
 use crate::incidents::finding::Finding;
 use crate::incidents::kind::{Kind, Severity};

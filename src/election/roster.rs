@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::limits::STANDBY_REMEMBERED;
 use crate::base::time::UnixMillis;
 use crate::election::expiry::Rhythm;
+use crate::election::source::GroupName;
 
 /// A roster has to fit into a datagram. It always has room for two replicas.
 const LISTED_BYTES_MAX: usize = 600;
@@ -40,6 +41,15 @@ pub struct Absence {
     pub since: i64,
     /// The last request of each missing replica.
     pub last_heard: BTreeMap<String, i64>,
+}
+
+/// A group that was removed because all of its sources were lost, or that a restart has left behind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostGroup {
+    pub name: GroupName,
+    /// Empty if they are not known.
+    pub replicas: Vec<String>,
+    pub since: UnixMillis,
 }
 
 /// The leader's finding about one name. Of several sources with that name, the greatest counts.

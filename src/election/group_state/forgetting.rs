@@ -23,9 +23,9 @@ use std::sync::atomic::Ordering;
 use crate::base::fairness;
 use crate::base::limits::{GROUPS_MAX, GROUPS_PER_RESERVED_GROUP, LOST_GROUPS_MAX};
 use crate::base::time::UnixMillis;
-use crate::election::group_state::{GroupMap, GroupRegistry, GroupState, LostGroup, Retention};
+use crate::election::group_state::{GroupMap, GroupRegistry, GroupState, Retention};
 use crate::election::group_view::NodeRole;
-use crate::election::roster::Roster;
+use crate::election::roster::{LostGroup, Roster};
 use crate::election::source::{GroupName, SourceName};
 
 impl GroupRegistry {
