@@ -6,7 +6,8 @@
 
 use super::encoding;
 use super::error::BodyError;
-use super::labels::{Label, describe};
+use super::labels::describe;
+use super::relabelled::{ChangedLabel, relabelled};
 use super::transcode::Message;
 use super::write_request::WriteRequest;
 
@@ -32,36 +33,35 @@ pub fn repair(
     decoded_bytes_max: usize,
 ) -> Result<Option<Repaired>, BodyError> {
     let bytes = encoding::decode(request.body(), decoded_bytes_max)?;
-    let message = Message { protocol: request.protocol(), bytes: &bytes, decoded_bytes_max };
-    let (mut repaired, mut has_sorted) = (Repaired::default(), false);
-    let valid = message.retain(|labels, samples| {
-        if !labels.is_sorted_by_key(|(name, _)| *name) {
-            labels.sort_by_key(|(name, _)| *name);
+    let (protocol, mut repaired, mut has_sorted) = (request.protocol(), Repaired::default(), false);
+    let valid = relabelled(protocol, &bytes, decoded_bytes_max, |labels| {
+        if !labels.is_sorted_by(|one, next| one.0 <= next.0) {
+            labels.sort_by(|one, next| one.0.cmp(&next.0));
             has_sorted = true;
         }
-        if are_valid(labels) {
-            return true;
+        let stays = are_valid(labels);
+        repaired.series += usize::from(!stays);
+        if !stays && repaired.named.len() < NAMED_MAX {
+            repaired
+                .named
+                .push(describe(&Vec::from_iter(labels.iter().map(|it| (&*it.0, &*it.1)))));
         }
-        repaired.series += 1;
-        repaired.samples += samples as u64;
-        if repaired.named.len() < NAMED_MAX {
-            repaired.named.push(describe(labels));
-        }
-        false
+        Ok(stays)
     })?;
     if repaired.series == 0 && !has_sorted {
         return Ok(None);
     }
-    if (Message { bytes: &valid, ..message }).items()? > 0 {
-        repaired.request = Some(request.with_message(&valid)?);
+    repaired.samples = valid.dropped.iter().map(|it| it.len() as u64).sum();
+    if (Message { protocol, bytes: &valid.message, decoded_bytes_max }).items()? > 0 {
+        repaired.request = Some(request.with_message(&valid.message)?);
     }
     Ok(Some(repaired))
 }
 
 /// Returns whether sorted labels are UTF-8, with unique non-empty names and no empty metric name.
-fn are_valid(labels: &[Label<'_>]) -> bool {
-    let is_valid = |(name, value): &Label<'_>| {
-        let has_name = !name.is_empty() && (*name != b"__name__" || !value.is_empty());
+fn are_valid(labels: &[ChangedLabel<'_>]) -> bool {
+    let is_valid = |(name, value): &ChangedLabel<'_>| {
+        let has_name = !name.is_empty() && (**name != *b"__name__" || !value.is_empty());
         has_name && str::from_utf8(name).is_ok() && str::from_utf8(value).is_ok()
     };
     labels.iter().all(is_valid) && labels.array_windows().all(|[(name, _), (next, _)]| name != next)
@@ -70,6 +70,7 @@ fn are_valid(labels: &[Label<'_>]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::remote_write::labels::{Label, each_series};
     use crate::wire::remote_write::protobuf::{put_bytes, put_varint};
     use crate::wire::remote_write::protocol::Protocol;
     use crate::wire::remote_write::snappy;
@@ -107,13 +108,8 @@ mod tests {
     fn series(request: &WriteRequest) -> Vec<String> {
         let (bytes, mut all) =
             (snappy::decode(request.body(), 1000).expect("it is ours"), Vec::new());
-        let message =
-            Message { protocol: request.protocol(), bytes: &bytes, decoded_bytes_max: 1000 };
-        let note = |labels: &mut [Label<'_>], _| {
-            all.push(describe(labels));
-            true
-        };
-        message.retain(note).expect("it is well-formed");
+        each_series(request.protocol(), &bytes, |labels, _| all.push(describe(labels)))
+            .expect("it is well-formed");
         all
     }
 

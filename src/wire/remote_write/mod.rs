@@ -15,6 +15,7 @@ pub mod identity;
 pub mod invalid_series;
 pub mod label_cache;
 pub mod labels;
+mod new_symbols;
 pub mod points;
 pub mod protobuf;
 pub mod protocol;

@@ -5,13 +5,13 @@
 //! stay, as they do in Prometheus.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::ops::Range;
 
 use super::error::BodyError;
 use super::labels::{
-    LABELS_MAX, REQUEST_SYMBOL, SERIES_LABELS, Symbols, each_label, put_all_but_labels, put_label,
+    LABELS_MAX, SERIES_LABELS, Symbols, each_label, put_all_but_labels, put_label,
 };
+use super::new_symbols::NewSymbols;
 use super::points::after_labels;
 use super::protobuf::{FieldValue, Fields, put_bytes, put_int64, put_varint};
 use super::protocol::{Point, Protocol};
@@ -46,8 +46,7 @@ pub fn relabelled<'m>(
 ) -> Result<Relabelled, BodyError> {
     let mut table = SymbolTable {
         old: (message, &Symbols::of(protocol, message)?),
-        numbers: HashMap::new(),
-        fields: Vec::new(),
+        new: NewSymbols::default(),
         bytes_left: decoded_bytes_max.saturating_mul(EXPANSION_MAX),
     };
     let (mut out, mut entry, mut labels) = (Vec::new(), Vec::new(), Vec::new());
@@ -79,20 +78,18 @@ pub fn relabelled<'m>(
         }
         put_bytes(&mut out, number, &entry);
         // Rules may add labels, but must not multiply the memory that a request takes.
-        if (out.len() + table.fields.len()) / 4 > decoded_bytes_max {
+        if (out.len() + table.new.fields.len()) / 4 > decoded_bytes_max {
             return Err(BodyError::LabelsTooLong);
         }
     }
-    out.splice(..0, table.fields);
+    out.splice(..0, table.new.fields);
     Ok(Relabelled { message: out, samples, dropped })
 }
 
 /// The symbols of the old message and of the new one. Version 1 has none.
 struct SymbolTable<'m, 's> {
     old: (&'m [u8], &'s Symbols),
-    numbers: HashMap<Cow<'m, [u8]>, u64>,
-    /// The new symbols, encoded.
-    fields: Vec<u8>,
+    new: NewSymbols<'m>,
     /// Bounds the work on a message that refers to one long symbol again and again.
     bytes_left: usize,
 }
@@ -149,7 +146,7 @@ impl<'m> SymbolTable<'m, '_> {
         labels
             .drain(..)
             .flat_map(<[_; 2]>::from)
-            .for_each(|text| put_varint(&mut packed, self.number(text)));
+            .for_each(|text| put_varint(&mut packed, self.new.number(text)));
         put_bytes(out, SERIES_LABELS, &packed);
     }
 
@@ -160,30 +157,19 @@ impl<'m> SymbolTable<'m, '_> {
                 FieldValue::Varint(reference) if METADATA_REFERENCES.contains(&number) => {
                     let text = self.old.1.symbol(self.old.0, reference)?.bytes();
                     self.spend(text.len())?;
-                    put_int64(out, number, self.number(text.into()).cast_signed());
+                    put_int64(out, number, self.new.number(text.into()).cast_signed());
                 }
                 _ => out.extend_from_slice(whole),
             }
         }
         Ok(())
     }
-
-    /// Returns a text's number in the new table, whose first symbol is the empty one.
-    fn number(&mut self, text: Cow<'m, [u8]>) -> u64 {
-        if self.numbers.is_empty() && !text.is_empty() {
-            self.number(Cow::Borrowed(b""));
-        }
-        let next = self.numbers.len() as u64;
-        *self.numbers.entry(text).or_insert_with_key(|text| {
-            put_bytes(&mut self.fields, REQUEST_SYMBOL, text);
-            next
-        })
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::remote_write::labels::REQUEST_SYMBOL;
 
     fn message(fields: &[(u32, &[u8])]) -> Vec<u8> {
         let mut out = Vec::new();

@@ -1,4 +1,4 @@
-//! Writes a decoded request anew: in version 1.0, without some series, or only a part of it.
+//! Writes a decoded request anew: in version 1.0, or only a part of it.
 //!
 //! Both versions encode samples and histograms alike, but 1.0 has neither start timestamps nor
 //! custom buckets. In version 2.0 the new message gets a table of its own symbols. The old table can be most of a
@@ -12,7 +12,7 @@
 //! In version 1.0, a native histogram's stale marker becomes a plain one, or VictoriaMetrics would
 //! store a count of 0.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::ops::Range;
 
 use super::converted::{Form, TenantHistograms};
@@ -22,8 +22,10 @@ use super::labels::{
     LABEL_NAME, LABEL_VALUE, Label, SERIES_LABELS, Symbols, each_label, push_label,
     put_all_but_labels,
 };
+use super::new_symbols::NewSymbols;
 use super::protobuf::{FieldValue, Fields, put_bytes, put_double, put_int64, put_varint};
 use super::protocol::{Point, Protocol, STALE_MARKER};
+use super::selection::count_points;
 
 // Field numbers of prometheus.WriteRequest and MetricMetadata.
 const V1_METADATA: u32 = 3;
@@ -76,7 +78,7 @@ impl<'m> Message<'m> {
         for field in Fields::of(self.bytes) {
             items += match (field?, self.protocol) {
                 ((number, series), protocol) if number == protocol.series_field() => {
-                    self.samples_in(series.bytes()?)?.max(1)
+                    count_points(protocol, series.bytes()?)?.0.max(1)
                 }
                 ((V1_METADATA, _), Protocol::V1) => 1,
                 _ => 0,
@@ -87,23 +89,14 @@ impl<'m> Message<'m> {
 
     /// Writes these items as a message of the same version.
     pub fn part(self, items: Range<usize>) -> Result<Vec<u8>, BodyError> {
-        self.transcode(None, items, |_, _| true)
+        self.transcode(None, items)
     }
 
     /// Writes the message in version 1.0. Metadata moves from the series to the request, once for each
     /// metric family. Start timestamps have no place in 1.0, and are not stored.
     pub fn in_version_1(self, histograms: TenantHistograms<'_>) -> Result<Vec<u8>, BodyError> {
         let conversion = (self.protocol == Protocol::V2).then_some(histograms);
-        self.transcode(conversion, ALL_ITEMS, |_, _| true)
-    }
-
-    /// Writes the series for which `keeps` returns true. It gets their labels, which it may change,
-    /// and their number of samples and histograms.
-    pub fn retain(
-        self,
-        keeps: impl FnMut(&mut [Label<'m>], usize) -> bool,
-    ) -> Result<Vec<u8>, BodyError> {
-        self.transcode(None, ALL_ITEMS, keeps)
+        self.transcode(conversion, ALL_ITEMS)
     }
 
     /// With `histograms` the message is converted to version 1.0.
@@ -111,7 +104,6 @@ impl<'m> Message<'m> {
         self,
         mut histograms: Option<TenantHistograms<'_>>,
         items: Range<usize>,
-        mut keeps: impl FnMut(&mut [Label<'m>], usize) -> bool,
     ) -> Result<Vec<u8>, BodyError> {
         let to = if histograms.is_some() { Protocol::V1 } else { self.protocol };
         let mut transcoder = Transcoder { strings: Strings::of(self)?, output: Output::new(to) };
@@ -124,7 +116,7 @@ impl<'m> Message<'m> {
             match (number, self.protocol) {
                 _ if number == self.protocol.series_field() => {
                     let series = value.bytes()?;
-                    let samples = self.samples_in(series)?;
+                    let samples = count_points(self.protocol, series)?.0;
                     let (first, end) = (item, item + samples.max(1));
                     item = end;
                     if end <= items.start || first >= items.end {
@@ -133,7 +125,7 @@ impl<'m> Message<'m> {
                     transcoder.strings.read_labels(series, &mut labels)?;
                     if let Some(histograms) = &mut histograms {
                         transcoder.convert_series((series, samples), &labels, histograms)?;
-                    } else if keeps(&mut labels, samples) {
+                    } else {
                         let wanted = items.start.saturating_sub(first)..items.end - first;
                         transcoder.put_series(series, &labels, wanted, end <= items.end)?;
                     }
@@ -151,16 +143,6 @@ impl<'m> Message<'m> {
             }
         }
         Ok(transcoder.output.finish())
-    }
-
-    /// Counts the samples and histograms of a series.
-    fn samples_in(self, series: &[u8]) -> Result<usize, BodyError> {
-        let mut samples = 0;
-        for field in Fields::of(series) {
-            let point = self.protocol.point(field?.0);
-            samples += usize::from(point.is_some_and(|point| point != Point::Exemplar));
-        }
-        Ok(samples)
     }
 }
 
@@ -471,9 +453,7 @@ struct Output<'m> {
     protocol: Protocol,
     /// All fields but the symbols of 2.0, and the metadata that 1.0 gets from 2.0.
     message: Vec<u8>,
-    symbols: Vec<u8>,
-    /// The index of each string in the new symbol table.
-    references: HashMap<&'m [u8], u64>,
+    symbols: NewSymbols<'m>,
     /// Encoded 1.0 metadata entries, one for each metric family.
     families: Vec<u8>,
     family_names: HashSet<&'m [u8]>,
@@ -484,12 +464,11 @@ struct Output<'m> {
 
 impl<'m> Output<'m> {
     fn new(protocol: Protocol) -> Output<'m> {
-        let (message, symbols, references, families, family_names, series, part) =
-            Default::default();
+        let (message, symbols, families, family_names, series, part) = Default::default();
         let mut output =
-            Output { protocol, message, symbols, references, families, family_names, series, part };
+            Output { protocol, message, symbols, families, family_names, series, part };
         if protocol == Protocol::V2 {
-            // The protocol wants the empty symbol first.
+            // Even a message without labels has this symbol.
             output.reference(b"");
         }
         output
@@ -551,17 +530,12 @@ impl<'m> Output<'m> {
         put_bytes(&mut self.families, V1_METADATA, &self.part);
     }
 
-    /// Returns the number of a symbol, and appends the symbol if it is new.
     fn reference(&mut self, text: &'m [u8]) -> u64 {
-        let next = self.references.len() as u64;
-        *self.references.entry(text).or_insert_with(|| {
-            put_bytes(&mut self.symbols, V2_SYMBOL, text);
-            next
-        })
+        self.symbols.number(text.into())
     }
 
     fn finish(self) -> Vec<u8> {
-        [self.symbols, self.message, self.families].concat()
+        [self.symbols.fields, self.message, self.families].concat()
     }
 }
 

@@ -15,8 +15,8 @@ use crate::runtime::log::local_time;
 use crate::runtime::metrics::Counter;
 use crate::upstream::endpoint::WaitingPlace;
 use crate::wire::remote_write::encoding;
-use crate::wire::remote_write::labels::describe;
-use crate::wire::remote_write::transcode::Message;
+use crate::wire::remote_write::labels::{describe, each_series};
+use crate::wire::remote_write::points::Counts;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// Number of series listed by name. The rest are only counted.
@@ -130,23 +130,21 @@ impl QueueSenderState {
         let decoded_bytes_max = self.decoded_bytes_max.get();
         for piece in pieces {
             let bytes = encoding::decode(piece.body(), decoded_bytes_max).unwrap_or_default();
-            let message = Message { protocol: piece.protocol(), bytes: &bytes, decoded_bytes_max };
             // A malformed body is described as far as it can be read.
-            let _ = message.retain(|labels, of_series| {
-                (series, samples) = (series + 1, samples + of_series);
+            let _ = each_series(piece.protocol(), &bytes, |labels, _| {
+                series += 1;
                 named.extend((named.len() < NAMED_MAX).then(|| describe(labels)));
-                false
             });
+            samples += Counts::of(piece.protocol(), &bytes).map_or(0, |it| u64::from(it.dated()));
         }
         let (examples, requests) = (named.clone(), u64::from(series == 0));
-        let loss =
-            Loss { samples: samples as u64, requests, examples, ..self.loss_of(meta, SKIPPED) };
+        let loss = Loss { samples, requests, examples, ..self.loss_of(meta, SKIPPED) };
         self.setup.losses.add(loss);
         let content = match series {
             0 => "no series that can be read".to_owned(),
             _ => format!(
                 "{} of {series} series, such as {}",
-                counted(samples as u64, "sample"),
+                counted(samples, "sample"),
                 named.join(", ")
             ),
         };
