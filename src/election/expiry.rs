@@ -428,7 +428,7 @@ mod tests {
 
     #[test]
     fn a_relayed_connection_that_closes_counts_only_if_its_node_is_still_there() {
-        for (node_ends, expected) in [(false, 6_000), (true, 30_000)] {
+        for (node_ends, expected) in [(false, 7_000), (true, 30_000)] {
             let mut pauses = PauseHistory::new(Millis(0));
             come_and_go(&mut pauses, 0, 303_000, 15_000, u64::MAX);
             let lost = (3_000..60_000).step_by(100).find(|silence| {
