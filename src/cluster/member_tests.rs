@@ -281,6 +281,7 @@ fn whatever_fails_there_is_one_leader_soon_after_it_is_over_and_it_stays() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "computes long")]
 fn with_leases_two_never_lead_at_once() {
     for seed in seeds(60) {
         let size = [3, 5][seed as usize % 2];

@@ -168,6 +168,7 @@ fn one_that_leaves_is_gone_at_once() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "computes long")]
 fn after_any_cut_and_loss_all_see_each_other_within_ten_seconds_and_it_stays_so() {
     for seed in 0..200 {
         let nodes = 2 + seed as usize % 4;

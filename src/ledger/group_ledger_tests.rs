@@ -1156,6 +1156,7 @@ fn the_leaders_mark_does_not_end_old_samples_that_have_come_since() {
 
 /// A walk along the series for each of its samples would take hours.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "computes long")]
 fn a_backfill_of_a_million_samples_of_one_series_is_refused_and_sent_again() {
     let mut scene = Scene::empty();
     let kind = |second| if second % 2 == 0 { Kind::Value } else { Kind::StaleMarker };

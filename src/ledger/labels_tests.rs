@@ -111,6 +111,7 @@ fn reloads(interval: i64, changes: [(i64, i64); 2]) -> Pair {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "computes long")]
 fn a_reload_stores_none_of_the_standbys_form_beside_the_promoted_sources_whatever_the_phases() {
     let delays = [3, 10, 17, 27].into_iter().flat_map(|a| [2, 9, 15, 22, 30].map(|b| [a, b]));
     for (interval, rounds) in

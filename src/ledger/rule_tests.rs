@@ -694,6 +694,7 @@ fn ends_a_living_container(seed: u64) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "computes long")]
 fn a_failed_scrape_ends_no_living_container_whatever_its_timestamps() {
     // In the listed seeds, the series has looked like one that only a fill had started.
     let seeds = (0..4_000).chain([4_939, 6_223, 13_471, 14_066, 17_051]);

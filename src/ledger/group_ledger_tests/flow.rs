@@ -341,6 +341,7 @@ fn thousand(request: u128, second: i64) -> Vec<Sample> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "computes long")]
 fn in_an_outage_the_retries_take_turns_and_the_first_success_ends_that() {
     const REQUESTS: u128 = 200;
     let mut scene = Scene::empty();
@@ -368,6 +369,7 @@ fn in_an_outage_the_retries_take_turns_and_the_first_success_ends_that() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "computes long")]
 fn a_large_standbys_backlog_stays_a_round_ahead_of_the_promoted_source() {
     let mut scene = Scene::empty();
     let round = |scene: &mut Scene, source, second| {

@@ -86,6 +86,7 @@ fn stored_of(
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "computes long")]
 fn a_standbys_up_in_place_of_a_targets_failed_first_scrape_brings_its_series() {
     let (mut torn, mut total) = (Vec::new(), 0);
     for of_a in ["0", "00", "01", "001", "010", "0111"] {
