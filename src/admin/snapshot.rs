@@ -17,7 +17,7 @@ use crate::election::clock_offset::ClockBasis;
 use crate::election::group_state::{GroupState, Naming};
 use crate::election::group_view::{NodeRole, PinState};
 use crate::election::replica_notes::Difference;
-use crate::election::source::{GroupName, SourceName, Weight};
+use crate::election::source::{GroupName, Payload, SourceName, Weight};
 use crate::election::source_state::SourceState;
 use crate::incidents::kind::Kind;
 use crate::incidents::loss_list::Loss;
@@ -269,6 +269,7 @@ fn source(
         clock_offset: source.clock_offset_ms().map(|ms| (ms, source.clock_basis())),
         batch_wait: source.batch_wait(),
         has_sent_remote_write: source.has_sent_remote_write(),
+        is_merged: source.heard().payload == Payload::RemoteWrite,
         has_sent_up: source.clock_basis() == ClockBasis::Up,
         has_sent_other: source.has_sent_other(),
         is_discarded: discarded > 0 && now.since(last_discarded) < SCRAPE_INTERVAL_MAX,

@@ -62,6 +62,7 @@ fn healthy(now: u64) -> Snapshot {
         is_live: true,
         is_only_expected: false,
         batch_wait: Millis(0),
+        is_merged: true,
         live_since: Some(second(1)),
         is_refused: false,
         is_throttled: false,

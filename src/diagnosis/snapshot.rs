@@ -279,6 +279,8 @@ pub struct Source {
     /// Its samples may be this old when it sends them, with a right clock.
     pub batch_wait: Millis,
     pub has_sent_remote_write: bool,
+    /// Its requests pass a ledger, which they don't with `--merge off`.
+    pub is_merged: bool,
     /// Only known while the ledger reads its requests.
     pub has_sent_up: bool,
     /// It has sent another protocol, such as OTLP.

@@ -183,7 +183,7 @@ impl Snapshot {
         {
             let has_accepted =
                 self.time.unix_at(storage.accepted_at) > noted.after(CLOCKS_APART_MAX);
-            let has_ledger = seat.sources.iter().any(|it| it.has_sent_remote_write);
+            let has_ledger = seat.sources.iter().any(|it| it.is_merged);
             let is_group_unstored = has_ledger && seat.ledger.stored_at < Some(noted);
             return (storage.is_failing && !has_accepted || is_group_unstored)
                 && !storage.is_down();
