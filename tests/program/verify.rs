@@ -238,6 +238,7 @@ fn it_splits_by_a_label_with_dots() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn the_queries_grow_with_the_data_and_not_with_the_values_of_a_label() {
     let series = || {
         (0..9000).map(|it| {
@@ -325,6 +326,7 @@ fn a_comparison_that_could_not_be_made_is_no_success() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn repair_retries_after_429_and_5xx_with_the_endpoints_credentials_and_stops_at_a_denial() {
     let (storage, replica, folder) = (server(BEGIN + 55), server(0), Folder::new());
     let statuses = std::sync::Mutex::new(vec![403, 503, 429]);

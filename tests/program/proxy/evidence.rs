@@ -231,6 +231,7 @@ fn discarded_requests_are_named_and_listed_after_a_failover() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn machines_whose_targets_only_share_a_name_are_all_stored() {
     for (instance, factor) in [("localhost:9100", 1.0), ("node-exporter:9100", 3.0)] {
         let (storage, start) = (Storage::start(|_| Verdict::take()), long_ago_ms());

@@ -301,6 +301,7 @@ fn a_tenant_that_opens_ever_more_connections_leaves_some_to_its_neighbour() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_group_whose_series_explode_is_forwarded_and_named_and_a_new_pair_is_stored_once() {
     let storage = Storage::start(|_| Verdict::take());
     let rig = rig_with(&storage, |cli| {

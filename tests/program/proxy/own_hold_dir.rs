@@ -88,6 +88,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn held_samples_follow_their_senders_to_a_storage_that_has_moved_and_to_more_addresses() {
     for is_moved in [true, false] {
         let (host, [old, new]) = (Host::new(), [(); 2].map(|()| Endpoint::storage()));
@@ -103,6 +104,7 @@ fn held_samples_follow_their_senders_to_a_storage_that_has_moved_and_to_more_add
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn held_samples_do_not_reach_the_storage_of_other_senders_on_the_same_port() {
     let (host, [meant, other]) = (Host::new(), [(); 2].map(|()| Endpoint::storage()));
     hold_and_stop(&host, &meant);

@@ -112,6 +112,7 @@ fn the_timeline_shows_a_replica_as_stored_only_once_a_storage_has_taken_its_samp
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn a_fill_outlasts_a_rate_limit_although_filtered_requests_succeed_meanwhile() {
     let ((storage, status), start) = (switched_storage("rate limit"), long_ago_ms());
     let rig = rig_of(&[stanza(&storage.endpoint, "", &[RULES])]);

@@ -151,6 +151,7 @@ fn a_lone_sender_that_gets_a_replica_label_loses_it_from_its_first_request() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn shards_that_meet_at_one_ledger_from_two_cores_are_stored_once_each_without_their_label() {
     const SHARDS: usize = 6;
     const SCRAPES: i64 = 20;
@@ -368,6 +369,7 @@ fn a_request_with_series_of_several_replicas_is_parted() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
 fn an_agent_with_both_replicas_goes_on_while_there_is_no_room_for_the_standbys() {
     let endpoint = Endpoint::storage();
     let mut config = config("auto", &endpoint);
