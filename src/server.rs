@@ -37,7 +37,7 @@ use crate::base::text::counted;
 use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::io::cluster_sync::ClusterSync;
-use crate::cluster::io::gossip;
+use crate::cluster::io::gossip_thread::RunningGossip;
 use crate::config::Config;
 use crate::election::group_state::{GroupRegistry, ReservedPromotions};
 use crate::election::io::state_file::StateFile;
@@ -79,7 +79,7 @@ pub struct RunningServer {
     acceptor: acceptor::AcceptorThread,
     ticker: ticker::TickerThread,
     /// The thread that exchanges datagrams with the other nodes. `None` outside a cluster.
-    gossip: Option<gossip::RunningGossip>,
+    gossip: Option<RunningGossip>,
     /// The thread that exchanges status reports with the other nodes. `None` outside a cluster.
     reporter: Option<ReporterThread>,
     incidents: IncidentThread,
@@ -191,21 +191,9 @@ pub fn start_with(
     }
     drop(worker_settings);
     let counters: [Arc<Counters>; 3] = Default::default();
-    let cluster_sync = ClusterSync {
-        groups: groups.clone(),
-        mode: config.cluster.as_ref().map(|cluster| cluster.mode).unwrap_or_default(),
-        thread_settings: thread_settings.clone(),
-        ledgers: ledgers.clone(),
-        cores: workers.iter().map(|worker| worker.handle.waker.clone()).collect(),
-        clock,
-        log: log.clone(),
-        counters: counters[2].clone(),
-        synced: Default::default(),
-        unregistered: Vec::new(),
-        leaderless_groups: Vec::new(),
-        transfers: Default::default(),
-        mirrors: Default::default(),
-    };
+    let mode = config.cluster.as_ref().map(|cluster| cluster.mode).unwrap_or_default();
+    let wakers = workers.iter().map(|worker| worker.handle.waker.clone()).collect();
+    let cluster_sync = ClusterSync::new(&ledgers, mode, wakers, clock, counters[2].clone());
     if cluster.is_none() {
         cluster_sync.resume_without_cluster(clock.now());
     }

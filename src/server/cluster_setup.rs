@@ -10,9 +10,10 @@ use crate::base::time::Millis;
 use crate::cluster::cluster_handle::ClusterHandle;
 use crate::cluster::io::cluster_sync::{ClusterMode, ClusterSync};
 use crate::cluster::io::etcd_thread::EtcdThread;
-use crate::cluster::io::gossip::{self, GossipThread};
+use crate::cluster::io::gossip::Gossip;
+use crate::cluster::io::gossip_thread::{GossipThread, RunningGossip};
 use crate::cluster::io::lease_sync::LeaseSync;
-use crate::cluster::member::{LeaseKind, MemberSettings};
+use crate::cluster::member::{ClusterMember, LeaseKind, MemberSettings};
 use crate::cluster::node::Node;
 use crate::config::Config;
 use crate::proxy::core::RelaySettings;
@@ -119,25 +120,17 @@ impl ClusterSetup {
         self,
         cluster_sync: ClusterSync,
         handle: Arc<ClusterHandle>,
-    ) -> io::Result<gossip::RunningGossip> {
+    ) -> io::Result<RunningGossip> {
         let (clock, log) = (cluster_sync.clock, cluster_sync.log.clone());
         let peers = self.peers.iter();
         let peers = peers.map(|(host, port)| ResolvedAddresses::start("peer", host, *port, &log));
-        let gossip = GossipThread {
-            socket: self.socket,
-            seal: self.seal,
-            settings: self.setting,
-            peers: peers.collect::<io::Result<_>>()?,
-            counters: cluster_sync.counters.clone(),
-            sync: cluster_sync,
-            has_copies: self.has_copies,
-            first_settle_max: self.first_settle_max,
-            admin: self.admin,
-            lease_sync: self.leases,
-            handle,
-            clock,
-            log,
-        };
-        gossip.start()
+        let peers = peers.collect::<io::Result<_>>()?;
+        let member = ClusterMember::new(self.setting, &[], clock.now())
+            .with_first_settle_max(self.first_settle_max);
+        let counters = cluster_sync.counters.clone();
+        let mut gossip = Gossip::new(member, cluster_sync, self.has_copies);
+        (gossip.handle, gossip.lease_sync, gossip.admin) = (handle, self.leases, self.admin);
+        GossipThread { socket: self.socket, seal: self.seal, peers, gossip, clock, counters }
+            .start()
     }
 }

@@ -84,6 +84,30 @@ impl Default for SyncedGroups {
 }
 
 impl ClusterSync {
+    pub fn new(
+        ledgers: &Arc<LedgerRegistry>,
+        mode: ClusterMode,
+        cores: Vec<Arc<CoreWaker>>,
+        clock: Clock,
+        counters: Arc<Counters>,
+    ) -> ClusterSync {
+        ClusterSync {
+            groups: ledgers.context.groups.clone(),
+            mode,
+            thread_settings: ledgers.context.settings.clone(),
+            ledgers: ledgers.clone(),
+            cores,
+            clock,
+            log: ledgers.context.log.clone(),
+            counters,
+            synced: SyncedGroups::default(),
+            unregistered: Vec::new(),
+            leaderless_groups: Vec::new(),
+            transfers: LeadTransfers::default(),
+            mirrors: MirrorWatch::default(),
+        }
+    }
+
     /// Reports new and forgotten groups to the member, and the changes of those that this node leads.
     pub fn sync_groups(&mut self, member: &mut ClusterMember, now: Millis) {
         let groups = self.groups.all();
@@ -603,7 +627,6 @@ mod tests {
     use crate::election::group_view::RouteDecision;
     use crate::election::source::{Payload, SourceId, SourceName, Weight};
     use crate::ledger::io::context::LedgerContext;
-    use crate::runtime::log::{Format, Level};
     use crate::wire::seal::Stamp;
 
     fn address(place: u8) -> SocketAddr {
@@ -620,21 +643,8 @@ mod tests {
             seed: 1,
         };
         let context = LedgerContext::for_test(GroupRegistry::new(1, 10).without_leader());
-        let sync = ClusterSync {
-            groups: context.groups.clone(),
-            mode,
-            thread_settings: context.settings.clone(),
-            ledgers: Arc::new(LedgerRegistry::new(context)),
-            cores: Vec::new(),
-            clock: Clock::start(),
-            log: Log::start(Level::Error, Format::Text).expect("a thread"),
-            counters: Arc::default(),
-            synced: SyncedGroups::default(),
-            unregistered: Vec::new(),
-            leaderless_groups: Vec::new(),
-            transfers: LeadTransfers::default(),
-            mirrors: MirrorWatch::default(),
-        };
+        let ledgers = Arc::new(LedgerRegistry::new(context));
+        let sync = ClusterSync::new(&ledgers, mode, Vec::new(), Clock::start(), Arc::default());
         (ClusterMember::new(setting, &[address(1)], Millis(0)), sync)
     }
 

@@ -4,6 +4,7 @@ pub mod cluster_sync;
 pub mod etcd_client;
 pub mod etcd_thread;
 pub mod gossip;
+pub mod gossip_thread;
 pub mod lead_transfers;
 pub mod lease_sync;
 pub mod mirror_watch;
