@@ -35,6 +35,7 @@ use crate::proxy::authenticator::{AuthDecision, Authenticator};
 use crate::proxy::core::{ConfigSnapshot, Core, ReaderPlace};
 use crate::proxy::journaling;
 use crate::proxy::query_place::QueryPlace;
+use crate::proxy::route::Route;
 use crate::proxy::source_resolver::SourceResolver;
 use crate::proxy::source_stream::{
     BodyUse, BufferSize, ReadBuffer, ReadError, ReadPool, SourceStream,
@@ -600,7 +601,7 @@ impl SourceConn {
         request: &InboundRequest,
         mut body: ReceivedBody,
     ) -> Result<Persistence, RequestError> {
-        use RouteDecision::{AnswerOnly, Elect, Forward, Hold, Park, Relay};
+        use Route::{Discard, Forward, Merge, Park, Relay};
         let mut route = self.resolver.on_request(
             request.payload(),
             (request.announcement, request.intent),
@@ -611,17 +612,19 @@ impl SourceConn {
             // Each arm either returns, or falls through because the group has no leader right now, or
             // its election has not seen the source's restart yet.
             match (route, request.protocol()) {
-                (AnswerOnly, _) => return self.discard(request, body).await,
+                (Discard, _) => return self.discard(request, body).await,
                 (Park, None) => {}
                 // The source was promoted while its body was being skipped. It will retry.
                 _ if request.body_use == BodyUse::Skip => {
                     return Err(Refusal::PromotionChanged.into());
                 }
-                (Forward, None) => return self.forward_non_remote_write(request, body).await,
-                (Forward, Some(protocol)) if self.is_unread(request) => {
+                (Forward | Merge, None) => {
+                    return self.forward_non_remote_write(request, body).await;
+                }
+                (Forward, Some(protocol)) => {
                     return self.forward_unread(request, body, protocol).await;
                 }
-                (Forward | Hold, Some(protocol)) => {
+                (Merge, Some(protocol)) => {
                     match self.merge(request, &mut body, protocol).await {
                         // The group has begun to move to another node since the route was decided.
                         Err(RequestError::Refused(Refusal::NoLeader))
@@ -635,8 +638,6 @@ impl SourceConn {
                     }
                 }
                 (Park, Some(protocol)) => _ = self.write_request(request, &mut body, protocol),
-                // The promoted source has changed again since the election saw this request.
-                (Elect, _) | (Hold, None) => return Err(Refusal::PromotionChanged.into()),
             }
             // Only remote write is safe to send twice.
             if request.protocol().is_none() {

@@ -3,9 +3,8 @@
 //! 1. [`acceptor`] assigns the connection to a core, and [`worker`] runs that core's loop.
 //! 2. [`conn`] reads a request from the [`source_stream`]. `read_body` refuses one that is too large,
 //!    and [`exposure`] one that would open too much of the storage.
-//! 3. [`source_resolver`] has [`sender`](crate::sender) find its source, and decides its route.
-//!    A query has neither, and
-//!    `conn/query.rs` passes it on.
+//! 3. [`source_resolver`] has [`sender`](crate::sender) find its source, and [`route`] decides its
+//!    route. A query has neither, and `conn/query.rs` passes it on.
 //! 4. [`conn`] follows the route. On the leader, and on a mirror, `conn/merge.rs` decodes
 //!    the body and asks the group's [`ledger`](crate::ledger) which samples to send now.
 //!    [`fan_out`] sends them to the endpoints through
@@ -31,7 +30,7 @@
 //! * `serve_request` in `conn.rs` reads the head, checks the login, and identifies source and
 //!   group. With `--replica-labels`, `conn/replicas.rs` identifies the sender by the labels in its
 //!   body.
-//! * `follow_route` in `conn.rs` decides the route from the view, once. `conn/relay.rs` relays a
+//! * `follow_route` in `conn.rs` follows the route that `route.rs` has decided. `conn/relay.rs` relays a
 //!   request if another node leads. `conn/forward.rs` forwards it without decoding if its source is
 //!   alone, or if it is not remote write.
 //! * `src/ledger/io/driver.rs` takes a decoded request. The result of sending returns to the ledger
@@ -59,6 +58,7 @@ mod query_place;
 mod queueing;
 mod recipients;
 pub mod replay;
+pub mod route;
 pub mod side_reader;
 pub mod silence_watch;
 pub mod source_resolver;

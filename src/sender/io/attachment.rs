@@ -35,6 +35,8 @@ pub struct HeardRequest {
     pub kind: BodyKind,
     pub intent: Intent,
     pub persistence: Persistence,
+    /// Each source pushes to every node of the cluster.
+    pub is_mirror: bool,
     pub core: usize,
     pub now: Millis,
 }
@@ -73,6 +75,11 @@ impl Attachment {
         self.source.is_in_seat(self.seat.id)
     }
 
+    /// Returns whether another node has relayed the connection's requests.
+    pub fn is_relayed(&self) -> bool {
+        self.claim.hop == Hop::FromNode
+    }
+
     /// Returns whether only guesses tie the connection to the source. It must then let go after each
     /// request, or it would keep the source alive.
     pub fn is_borrowed(&self) -> bool {
@@ -88,7 +95,7 @@ impl Attachment {
         groups: &GroupRegistry,
         log: &Log,
     ) -> bool {
-        let Attachment { seat, source, is_own, .. } = self;
+        let Attachment { seat, source, claim, is_own } = self;
         let certainty = connection.claim().map_or(Certainty::Certain, |it| it.certainty);
         // A source that only records name may be dead, too.
         let is_known = source
@@ -118,6 +125,11 @@ impl Attachment {
         source.on_heard(request.core, request.now);
         if request.payload == Payload::RemoteWrite {
             source.on_remote_write();
+        }
+        match claim.hop {
+            _ if !request.is_mirror => {}
+            Hop::FromSource => source.mirror.on_direct_request(request.now),
+            Hop::FromNode | Hop::CopiesOfNode => source.mirror.on_relayed_request(),
         }
         true
     }

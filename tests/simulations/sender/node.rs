@@ -334,8 +334,15 @@ impl Node {
         }
         let (attachment, now) = (attachment.as_mut().expect("it is attached"), self.moment().now);
         let (payload, kind, intent) = (Payload::RemoteWrite, BodyKind::Write(V1), Intent::Metrics);
-        let heard =
-            HeardRequest { payload, kind, intent, persistence: head.persistence, core: 0, now };
+        let heard = HeardRequest {
+            payload,
+            kind,
+            intent,
+            persistence: head.persistence,
+            is_mirror: false,
+            core: 0,
+            now,
+        };
         let is_heard = attachment.on_request(connection, heard, &self.groups, &log());
         if attachment.judge(payload, || now) == RouteDecision::Elect {
             publish(
