@@ -4,8 +4,8 @@
 //! ([`io::writer`], [`io::hold_dir`], [`io::recovery`]), and the next leader in line, as a copy
 //! ([`outbox`]). Both readers load records through [`io::summaries`] and resume through
 //! [`inheritance`](crate::election::io::inheritance). Recovered requests pass through the
-//! [`ledger`](crate::ledger) like live ones. [`proxy::journaling`](crate::proxy::journaling) writes
-//! records while it handles a request. A ledger [transfer](io::transfer) between nodes also
+//! [`ledger`](crate::ledger) like live ones. [`proxy::commit`](crate::proxy::commit) says which
+//! records a request needs. A ledger [transfer](io::transfer) between nodes also
 //! consists of records.
 
 pub mod io;

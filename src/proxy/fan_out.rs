@@ -5,17 +5,14 @@
 //! accepted the request then gets duplicate samples; a queue recognises the retry and skips it.
 
 use std::cmp::Reverse;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
-use crate::election::source_state::SourceState;
 use crate::incidents::loss_list::LossCause;
 use crate::ledger::attempt::Attempt;
 use crate::ledger::group_ledger::Answer;
 use crate::proxy::core::{ConfigSnapshot, Core};
-use crate::proxy::journaling;
 use crate::proxy::queueing::Appender;
 use crate::proxy::recipients::{Recipients, Sent};
 use crate::runtime::clock::DeadlineSlot;
@@ -70,22 +67,14 @@ impl Sent for Delivery {
     }
 }
 
-/// Sends a request to every endpoint, as long as this node leads the group. If `recorded_for` is
-/// set, the request is journaled under that source.
+/// Sends a request to every endpoint, as long as this node leads the group.
 pub async fn send(
-    core: &Rc<Core>,
+    core: &Core,
     slot: &DeadlineSlot,
     group: &Arc<GroupState>,
-    recorded_for: Option<&Arc<SourceState>>,
-    (request, retry_owner): (&WriteRequest, RetryOwner),
+    request: &WriteRequest,
+    retry_owner: RetryOwner,
 ) -> FanOutResult {
-    let due_answer = match recorded_for {
-        Some(source) => match journaling::record_sending(core, group, source, request).await {
-            Ok(due_answer) => due_answer,
-            Err(refusal) => return FanOutResult { answer: Err(refusal), attempt: Attempt::UNSENT },
-        },
-        None => None,
-    };
     // Use the current settings: the request may have waited for a long time.
     let config = core.config();
     let only = config.only_endpoint().filter(|(_, own)| request.form() == HeadForm::Own(*own));
@@ -108,9 +97,6 @@ pub async fn send(
     };
     if is_outage {
         result.attempt = result.attempt.as_outage();
-    }
-    if let Some(due_answer) = due_answer {
-        journaling::on_answered(core, due_answer, result.attempt.answer);
     }
     result
 }

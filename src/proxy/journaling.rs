@@ -1,8 +1,5 @@
-//! Writes requests to the [journal](crate::journal), and exchanges records with other nodes.
-//!
-//! A standby's request is acknowledged only once it is in `--hold-dir`. If the write fails or times
-//! out, the request is refused and the standby retries. The promoted source's data is sent even if
-//! the disk or another node fails, unless this node may be partitioned from the cluster.
+//! Writes the records of a [commit](super::commit) to the [journal](crate::journal), and exchanges records
+//! with other nodes.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -11,21 +8,18 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use crate::base::limits::{
-    COPIES_DEADLINE, HOLD_WRITE_DEADLINE, LEASE, LEDGER_TRANSFERS_MAX, TRANSFER_BATCH_TIMEOUT,
+    COPIES_DEADLINE, HOLD_WRITE_DEADLINE, LEDGER_TRANSFERS_MAX, TRANSFER_BATCH_TIMEOUT,
 };
 use crate::base::time::Millis;
-use crate::cluster::io::cluster_sync::ClusterMode;
 use crate::cluster::relay_token::RelayToken;
 use crate::election::group_state::GroupState;
-use crate::election::source_state::SourceState;
-use crate::journal::io::summaries::build_record;
 use crate::journal::io::transfer;
 use crate::journal::io::writer::{FaultReport, QueuedRecord, WriteTicket, WriteWait};
-use crate::journal::outbox::{CopyBatch, Outbox};
-use crate::journal::record::{Record, RecordContent};
-use crate::ledger::group_ledger::Answer;
-use crate::ledger::io::driver::{LedgerDriver, Path};
+use crate::journal::outbox::BatchError;
+use crate::journal::record::Record;
+use crate::ledger::io::driver::LedgerDriver;
 use crate::ledger::io::registry::LedgerHandle;
+use crate::proxy::commit::{Copied, Entry};
 use crate::proxy::core::Core;
 use crate::proxy::inheriting::InheritedBatch;
 use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
@@ -40,11 +34,6 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// The connection number reserved for journal copies. No source connection has it.
 const COPIES_CONNECTION: u64 = u64::MAX;
-/// The reason that is logged when a request to another node times out.
-const NO_ANSWER: &str = "it does not answer in time";
-
-/// Completes when the other node has received the copy, or sending has failed.
-pub type PendingCopy<'c> = Option<PendingReply<'c, ()>>;
 
 /// A pending write to `--hold-dir`. Empty if there is none.
 #[derive(Default)]
@@ -80,104 +69,28 @@ impl PendingWrite {
     }
 }
 
-/// The record to write once the endpoints have given a request its final response.
-pub struct PendingAnswerRecord {
-    seat: Arc<GroupState>,
-    source: Arc<SourceState>,
-    content: RecordContent<'static>,
-}
-
-/// Journals a held request: starts writing it to `--hold-dir`, and copying it to the next leader.
-pub fn on_held<'c>(
-    core: &'c Rc<Core>,
-    seat: &Arc<GroupState>,
-    source: &Arc<SourceState>,
-    (request, path): (&WriteRequest, Path),
-    wait: WriteWait,
-) -> Result<(PendingWrite, PendingCopy<'c>), Refusal> {
-    let config = core.config();
-    let head = config.common_head(request).map_err(Refusal::Head)?;
-    let record =
-        build_record(seat, source, RecordContent::held(request, &head), core.clock.unix_now());
-    let written = append(core, &record, Some(request), seat, wait);
-    Ok((written, if is_only_here(core, path) { copy(core, seat, &record) } else { None }))
-}
-
-/// Tells the next leader that a standby is pushing, although nothing of its request is held or sent.
-/// Otherwise one that is always behind could die with this node, and nobody would miss it.
-pub fn on_covered(core: &Rc<Core>, seat: &GroupState, source: &SourceState, path: Path) {
-    if is_only_here(core, path) {
-        let record = build_record(seat, source, RecordContent::covered(), core.clock.unix_now());
-        copy(core, seat, &record);
-    }
-}
-
-/// In mirror mode every node gets the request from its source, unless it had to be relayed.
-fn is_only_here(core: &Core, path: Path) -> bool {
-    core.journal.copies == Some(ClusterMode::Relay) || path == Path::ThroughMirror
-}
-
-/// Journals that a request is about to be sent, and waits for the disk (unless it is slow) and for
-/// the copy to the next leader. Fails if this node loses the lead meanwhile. `group` may be any
-/// seat of the source's group.
-pub async fn record_sending(
-    core: &Rc<Core>,
-    group: &Arc<GroupState>,
-    source: &Arc<SourceState>,
-    request: &WriteRequest,
-) -> Result<Option<PendingAnswerRecord>, Refusal> {
-    if !core.journal.is_enabled() {
-        return Ok(None);
-    }
-    let own = || core.groups.seats_of(group).into_iter().find(|seat| source.is_in_seat(seat.id));
-    let seat = if source.is_in_seat(group.id) { None } else { own() };
-    let seat = seat.unwrap_or_else(|| group.clone());
+/// Writes an entry to `--hold-dir` and copies it to the next leader, and waits for both if it says so.
+pub async fn record(core: &Rc<Core>, entry: Entry<'_>) -> Result<Copied, Refusal> {
     // The block drops the record before the next `await`. Otherwise it would enlarge the future of
     // every request.
-    let (written, copied, content) = {
-        let Ok(head) = core.config().common_head(request) else { return Ok(None) };
-        let content = RecordContent::sent(request, &head);
-        let record = build_record(&seat, source, content, core.clock.unix_now());
-        let written = append(core, &record, Some(request), &seat, WriteWait::WhileFast);
-        (written, copy(core, &seat, &record), content.answered())
+    let (written, copied) = {
+        let head = entry.request.map(|it| core.config().common_head(it));
+        let head = head.transpose().map_err(Refusal::Head)?.unwrap_or_default();
+        let record = entry.record(&core.groups, &head, core.clock.unix_now());
+        let written = entry.disk.map(|it| append(core, &record, entry.request, entry.seat, it));
+        (written.unwrap_or_default(), entry.copy_to.and_then(|to| copy(core, to, &record)))
     };
+    if !entry.is_awaited() {
+        return Ok(Copied::default());
+    }
     written.wait(core).await?;
-    let has_copy = copied.is_some();
+    let mut waited = None;
     if let Some(copied) = copied {
         let began = core.now();
         copied.received().await;
-        // Check the lead again only after a long wait. After a short one the request counts as in
-        // flight, and a leader that is giving up its group still completes requests in flight.
-        let has_waited_long = core.now().since(began).times(2) >= COPIES_DEADLINE;
-        if has_waited_long && !group.may_send(|| core.now()) {
-            return Err(Refusal::NoLeader);
-        }
+        waited = Some(core.now().since(began));
     }
-    if !may_send_without_copy(core, group, has_copy) {
-        return Err(Refusal::NoLeader);
-    }
-    Ok(Some(PendingAnswerRecord { seat, source: source.clone(), content }))
-}
-
-/// Returns whether a request may be sent although the next leader may not know about it.
-///
-/// A partitioned leader still has a few seconds of its lease left. Without copies of what it sends
-/// in that time, the next leader would store another replica's samples for the same rounds. A
-/// renewed lease proves that there is no partition.
-fn may_send_without_copy(core: &Core, group: &GroupState, has_copy: bool) -> bool {
-    let unanswered = core.journal.unanswered_since.get().zip(group.lease_ends());
-    let is_renewed = unanswered.is_none_or(|(since, end)| end >= since.after(LEASE));
-    is_renewed && (has_copy || core.journal.copies.is_none() || group.is_lead_certain(core.now()))
-}
-
-/// Journals a final response without waiting for the write. If the record is lost, the request is
-/// merely resent with the same values.
-pub fn on_answered(core: &Rc<Core>, due: PendingAnswerRecord, answer: Answer) {
-    if matches!(answer, Answer::Stored | Answer::Rejected) {
-        let record = build_record(&due.seat, &due.source, due.content, core.clock.unix_now());
-        let _ = append(core, &record, None, &due.seat, WriteWait::None);
-        copy(core, &due.seat, &record);
-    }
+    Ok(Copied { waited, unanswered_since: core.journal.outboxes.borrow().unanswered_since() })
 }
 
 /// Applies another node's records. Returns the last record's write, which completes after all
@@ -213,14 +126,13 @@ pub fn transfer(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut Ledger
                 |it| config.common_head(it).ok(),
                 core.clock.unix_now(),
             );
-            let sent = send_batch(&core, batch.to, bytes, TRANSFER_BATCH_TIMEOUT).await;
-            let result = sent.unwrap_or_else(|| Err(NO_ANSWER.to_owned()));
+            let result = send_batch(&core, batch.to, bytes, TRANSFER_BATCH_TIMEOUT).await;
             if let Err(why) = &result {
                 let text = format!("the node at {} has not taken held requests: {why}", batch.to);
                 report_error(&core, &core.handle.copies_error, text);
             }
             let mut ledger = core.lock(&shared.ledger).await;
-            ledger.on_transferred(result, core.now());
+            ledger.on_transferred(result.map_err(|why| why.to_string()), core.now());
             next = ledger.poll_transfer(core.moment());
         }
         core.journal.transfers.update(|count| count - 1);
@@ -228,7 +140,7 @@ pub fn transfer(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut Ledger
 }
 
 pub fn on_tick_100ms(core: &Core) {
-    core.journal.outboxes.borrow_mut().retain(|_, outbox| !outbox.is_idle(core.now()));
+    core.journal.outboxes.borrow_mut().forget_idle(core.now());
     report_hold_dir(core);
 }
 
@@ -251,65 +163,56 @@ fn append(
     }))
 }
 
-/// Queues a journal record for the group's next leader. Returns a handle if the caller should wait
-/// for its receipt.
-fn copy<'c>(core: &'c Rc<Core>, seat: &GroupState, record: &Record<'_>) -> PendingCopy<'c> {
-    let to = core.journal.copies.and_then(|_| seat.next_leader())?;
-    let (pending, mut outboxes) = (core.journal.copied.open(), core.journal.outboxes.borrow_mut());
-    let outbox = outboxes.entry(to).or_default();
-    if !outbox.push(record, pending.number, core.now()) {
+/// Queues a journal record for another node. Returns a handle if the caller should wait for its
+/// receipt, or for the failure of sending.
+fn copy<'c>(
+    core: &'c Rc<Core>,
+    to: SocketAddr,
+    record: &Record<'_>,
+) -> Option<PendingReply<'c, ()>> {
+    let pending = core.journal.copied.open();
+    let Some(queued) =
+        core.journal.outboxes.borrow_mut().push(to, record, pending.number, core.now())
+    else {
         core.handle.counters.add(Counter::CopiesUnsent, 1);
         return None;
-    }
-    if outbox.begin_sending() {
+    };
+    if queued.begins_sending {
         core.turns.spawn(send_copies(core.clone(), to));
     }
-    outbox.should_wait_for_copy().then_some(pending)
+    queued.is_worth_waiting.then_some(pending)
 }
 
 /// Sends batches of copies until the outbox is empty. This runs as its own task, so that no request
 /// has to wait for the copies of others.
 async fn send_copies(core: Rc<Core>, to: SocketAddr) {
-    let next_batch =
-        || core.journal.outboxes.borrow_mut().get_mut(&to).and_then(Outbox::next_batch);
-    while let Some(CopyBatch { bytes, mut numbers }) = next_batch() {
-        let began = core.now();
-        let sent = send_batch(&core, to, bytes, COPIES_DEADLINE).await;
-        if sent.is_none() {
-            core.journal.unanswered_since.set(Some(began));
-        }
-        match sent.unwrap_or_else(|| Err(NO_ANSWER.to_owned())) {
-            Ok(()) => {
-                core.journal.outboxes.borrow_mut().entry(to).or_default().on_taken();
-                core.handle.counters.add(Counter::CopiesSent, numbers.len() as u64);
-            }
-            Err(why) => {
-                let mut outboxes = core.journal.outboxes.borrow_mut();
-                numbers.extend(outboxes.entry(to).or_default().on_failed(core.now()));
-                core.handle.counters.add(Counter::CopiesUnsent, numbers.len() as u64);
-                report_error(
-                    &core,
-                    &core.handle.copies_error,
-                    format!(
-                        "the node at {to} gets no copies of requests, so buffered samples would be lost with this node: {why}"
-                    ),
-                );
-            }
+    let next_batch = || core.journal.outboxes.borrow_mut().next_batch(to, core.now());
+    while let Some(bytes) = next_batch() {
+        let result = send_batch(&core, to, bytes, COPIES_DEADLINE).await;
+        let numbers = core.journal.outboxes.borrow_mut().on_sent(to, &result, core.now());
+        let counter = if result.is_ok() { Counter::CopiesSent } else { Counter::CopiesUnsent };
+        core.handle.counters.add(counter, numbers.len() as u64);
+        if let Err(why) = result {
+            let text = format!(
+                "the node at {to} gets no copies of requests, so buffered samples would be lost with this node: {why}"
+            );
+            report_error(&core, &core.handle.copies_error, text);
         }
         numbers.into_iter().for_each(|number| _ = core.journal.copied.deliver(number, ()));
     }
 }
 
-/// Sends a batch of records to another node. Returns `None` on timeout.
+/// Sends a batch of records to another node.
 async fn send_batch(
     core: &Core,
     to: SocketAddr,
     bytes: Vec<u8>,
     timeout: Millis,
-) -> Option<Result<(), String>> {
+) -> Result<(), BatchError> {
     let (whole, slot, due) =
         (core.deadlines.slot(), core.deadlines.slot(), core.now().after(timeout));
-    whole.within(due, BusyOrIdleWait::Busy, post(core, &slot, to, bytes)).await.ok()
+    let posted = whole.within(due, BusyOrIdleWait::Busy, post(core, &slot, to, bytes)).await;
+    posted.map_err(|_| BatchError::TimedOut)?.map_err(BatchError::Failed)
 }
 
 /// Sends a batch of journal records to the node at `to` in one HTTP request.

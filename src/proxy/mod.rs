@@ -7,6 +7,7 @@
 //!    route. A query has neither, and `conn/query.rs` passes it on.
 //! 4. [`conn`] follows the route. On the leader, and on a mirror, `conn/merge.rs` decodes
 //!    the body and asks the group's [`ledger`](crate::ledger) which samples to send now.
+//!    [`commit`] puts the steps that follow in order: record, send, wait, answer.
 //!    [`fan_out`] sends them to the endpoints through
 //!    [`upstream::delivery`](crate::upstream::delivery), or `recipients.rs` has them appended to
 //!    queues, which [`queue::io::sender`](crate::queue::io::sender) drains. Other nodes relay the
@@ -42,6 +43,7 @@
 pub mod absence_watch;
 pub mod acceptor;
 pub mod authenticator;
+pub mod commit;
 pub mod conn;
 pub mod core;
 pub mod discard_watch;

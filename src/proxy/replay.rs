@@ -16,9 +16,10 @@ use crate::ledger::attempt::Attempt;
 use crate::ledger::group_ledger::{Answer, DenialTimeout};
 use crate::ledger::io::driver::{LedgerDriver, Outgoing};
 use crate::ledger::io::registry::{LedgerAgenda, LedgerHandle};
+use crate::proxy::commit::{Commit, Step};
 use crate::proxy::core::{Core, LedgerTask, ReaderPlace};
 use crate::proxy::fan_out::is_denial_an_outage;
-use crate::proxy::journaling::{self, record_sending};
+use crate::proxy::journaling;
 use crate::proxy::queueing::Appender;
 use crate::proxy::recipients::{Recipients, Sent};
 use crate::runtime::metrics::Counter;
@@ -153,38 +154,57 @@ fn send_next(core: &Rc<Core>, shared: &Arc<LedgerHandle>, ledger: &mut LedgerDri
     let (turns, core, shared) = (&core.turns, core.clone(), shared.clone());
     turns.spawn(async move {
         core.deadlines.take_turn().await;
-        let attempt = send_held(&core, &shared.group, &outgoing).await;
+        let mut commit = attempt_held(&core, &shared.group, outgoing).await;
         core.deadlines.take_turn().await;
         let mut ledger = core.lock(&shared.ledger).await;
-        ledger.on_attempt(outgoing, &attempt, core.moment());
+        commit.report(&mut ledger, core.moment());
         core.replays.set(core.replays.get() - 1);
         send_due(&core, &shared, &mut ledger);
     });
     true
 }
 
-/// Makes one attempt to send a held request to all endpoints.
-async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing) -> Attempt {
+/// Encodes held samples, and takes their commit as far as its report to the ledger.
+async fn attempt_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: Outgoing) -> Commit {
     panic_if_planted("replay");
-    // Use the current settings: the request may have been held for a long time.
-    let config = core.config();
     let (held, content) = (outgoing.request.clone(), outgoing.content.clone());
     let place = ReaderPlace::of(held.body());
     let written = core.with_reader(place, move |reader| reader.write(&held, None, &content)).await;
     // This should not fail: the body was decoded on arrival, and we wrote the head ourselves.
-    let Some(request) = written.ok().and_then(|it| config.with_common_head(&it).ok()) else {
+    let written = written.ok().and_then(|it| core.config().with_common_head(&it).ok());
+    let request = written.clone().unwrap_or_else(|| outgoing.request.clone());
+    let mut commit = Commit::of_held(group.clone(), outgoing, request, core.journal.mode());
+    if written.is_none() {
         let message = "a buffered request can't be sent, probably because a reload has lowered --max-decoded below its size";
         let loss = Loss::new(LossCause::Dropped, message.into(), core.clock.unix_now());
-        core.ledgers.context.losses.add(Loss {
-            group: Some(group.name.labels()),
-            requests: 1,
-            ..loss
-        });
-        return Attempt::of([(0, Outcome::Refused(Refusal::BodyMalformed))]);
-    };
-    let Ok(due_answer) = record_sending(core, group, &outgoing.source, &request).await else {
-        return Attempt::UNSENT;
-    };
+        let group = Some(group.name.labels());
+        core.ledgers.context.losses.add(Loss { group, requests: 1, ..loss });
+        commit.on_attempt(Attempt::of([(0, Outcome::Refused(Refusal::BodyMalformed))]), None);
+    }
+    loop {
+        match commit.step() {
+            Step::Record(entry) => {
+                let recorded = journaling::record(core, entry).await;
+                commit.on_recorded(recorded, || core.now());
+            }
+            Step::Send(outgoing, request) => {
+                let attempt = send_held(core, group, outgoing, request).await;
+                commit.on_attempt(attempt, None);
+            }
+            Step::Report | Step::Pace(_) | Step::Answer(_) => return commit,
+        }
+    }
+}
+
+/// Makes one attempt to send a held request to all endpoints.
+async fn send_held(
+    core: &Core,
+    group: &Arc<GroupState>,
+    outgoing: &Outgoing,
+    request: &WriteRequest,
+) -> Attempt {
+    // Use the current settings: the request may have been held for a long time.
+    let config = core.config();
     let (context, may_send) = (core.send_context(&config), || group.may_send(|| core.now()));
     let denied_max = match outgoing.denial_timeout {
         DenialTimeout::None => Millis(0),
@@ -196,9 +216,9 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
     let direct = async |id| {
         let slot = core.deadlines.slot();
         let to = Recipient { context: &context, slot: &slot, id, may_send: &may_send };
-        send_to_one(core, group, &request, outgoing.is_late_fill(), denied_max, to).await
+        send_to_one(core, group, request, outgoing.is_late_fill(), denied_max, to).await
     };
-    let recipients = Recipients::of(core, &config, group, &request);
+    let recipients = Recipients::of(core, &config, group, request);
     let results = recipients.send(Appender::Replay, direct).await;
     let place = |id| config.endpoints.place(id).unwrap_or_default();
     let mut attempt = Attempt::of(results.iter().map(|(id, it)| (place(*id), it.outcome)));
@@ -212,9 +232,6 @@ async fn send_held(core: &Rc<Core>, group: &Arc<GroupState>, outgoing: &Outgoing
         let both =
             |one: Vec<bool>, other| one.into_iter().zip(other).map(|(a, b)| a && b).collect();
         attempt.filtered = failed.map(|it| it.1.filtered).reduce(both).unwrap_or_default();
-    }
-    if let Some(due_answer) = due_answer {
-        journaling::on_answered(core, due_answer, attempt.answer);
     }
     attempt
 }

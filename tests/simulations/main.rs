@@ -11,6 +11,7 @@ mod judge;
 mod lateness;
 mod ledger;
 mod outcome;
+mod process;
 mod queue;
 mod rates;
 mod repair;

@@ -136,7 +136,7 @@ impl SourceConn {
         }
         let result = {
             let _in_flight = resolver.in_flight();
-            fan_out::send(core, slot, resolver.group(), None, (&write, RetryOwner::Source)).await
+            fan_out::send(core, slot, resolver.group(), &write, RetryOwner::Source).await
         };
         self.answer_unread((request, &write), result).await
     }

@@ -9,21 +9,18 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use crate::base::limits::SENDER_LAG_MAX;
-use crate::cluster::io::cluster_sync::ClusterMode;
-use crate::election::group_state::GroupState;
-use crate::election::source_state::{SenderReaction, SourceState};
-use crate::journal::io::summaries::has_single_source;
-use crate::journal::io::writer::WriteWait;
+use crate::election::source_state::SenderReaction;
 use crate::ledger::group_ledger::Answer;
 use crate::ledger::io::body_reader::{BodyReader, DecodedBody, Message, OutgoingContent};
 use crate::ledger::io::context::Moment;
-use crate::ledger::io::driver::{IntakeOutcome, LedgerDriver, Outgoing, Path};
+use crate::ledger::io::driver::{IntakeOutcome, LedgerDriver, Outgoing};
 use crate::ledger::io::registry::LedgerHandle;
 use crate::ledger::state::held::RequestId;
 use crate::ledger::state::pacing::PACED_MAX;
+use crate::proxy::commit::{Commit, JournalMode, Push, Step};
 use crate::proxy::conn::{InboundRequest, ReceivedBody, RequestError, SourceConn};
 use crate::proxy::core::{CoreHandle, ReaderPlace};
-use crate::proxy::fan_out::{self, FanOutResult, RetryOwner, SourceAnswer};
+use crate::proxy::fan_out::{self, FanOutResult, RetryOwner};
 use crate::proxy::journaling;
 use crate::runtime::clock::Clock;
 use crate::runtime::metrics::{Counter, RequestOutcome};
@@ -38,9 +35,7 @@ use crate::wire::remote_write::write_request::WriteRequest;
 
 /// A request on its way to the ledger, in a form that the [side reader](crate::proxy::side_reader) can take.
 struct Arrival {
-    request: WriteRequest,
-    /// Whether a mirror node has relayed the request. This is not the URL path.
-    path: Path,
+    push: Push,
     /// The decoded body. `None` if decoding has failed or has not been tried yet.
     opened: Option<DecodedBody>,
     /// The whole outgoing request, if it was encoded in advance while the ledger was locked.
@@ -49,9 +44,7 @@ struct Arrival {
     /// [series that need them](crate::ledger::shard_series).
     shard_label: Option<Arc<ReplicaLabels>>,
     ledger: Arc<LedgerHandle>,
-    /// The state of the seat that the source belongs to.
-    seat: Arc<GroupState>,
-    source: Arc<SourceState>,
+    journal: JournalMode,
     core: Arc<CoreHandle>,
     clock: Clock,
     decoded_bytes_max: usize,
@@ -66,20 +59,6 @@ enum LedgerReply {
     NeedsLabel(Vec<u32>, String),
 }
 
-/// A request that the ledger has accepted.
-struct LedgerAdmission {
-    /// The samples to send now, and the request that contains them.
-    to_send: Option<(Outgoing, WriteRequest)>,
-    /// The ledger holds some of the request's samples for a later decision.
-    is_held: bool,
-    /// The response waits until the held samples of this request are sent.
-    paced: Option<RequestId>,
-    /// The request's numbers of samples, histograms and exemplars, for a 2.0 response.
-    counts: Option<Counts>,
-    /// The whole request as the ledger stores it. Some series may have had a label restored.
-    request: WriteRequest,
-}
-
 impl SourceConn {
     /// Lets the ledger decide about each sample, sends those that are due now, and responds.
     pub(super) async fn merge(
@@ -90,59 +69,54 @@ impl SourceConn {
     ) -> Result<Persistence, RequestError> {
         let write = self.write_request(inbound, body, protocol);
         let (core, in_flight) = (self.core.clone(), self.resolver.in_flight());
-        let path = self.resolver.path();
         // If the body is already decoded, `wait_to_decode` was called for it earlier.
         if body.opened.is_none() {
             self.wait_to_decode().await;
         }
         let labels = core.config().identity_config.replica_labels.clone();
         let arrival = Arrival {
-            request: write.clone(),
-            path,
+            push: Push {
+                seat: self.resolver.group().clone(),
+                source: self.resolver.source().clone(),
+                request: write.clone(),
+                path: self.resolver.path(),
+            },
             opened: body.opened.take(),
             written: None,
             shard_label: Some(labels).filter(|it| !it.is_empty()),
             ledger: self.resolver.ledger().clone(),
-            seat: self.resolver.group().clone(),
-            source: self.resolver.source().clone(),
+            journal: core.journal.mode(),
             core: core.handle.clone(),
             clock: core.clock,
             decoded_bytes_max: core.config().decoded_bytes_max,
         };
-        let LedgerAdmission { to_send, is_held, paced, counts, request } =
-            self.ask_ledger(arrival).await?;
-        let (seat, source) = (self.resolver.group(), self.resolver.source());
-        // A slow or failing disk must not block the promoted source's data.
-        let is_promoted = self.resolver.is_promoted();
-        let wait = if is_promoted { WriteWait::WhileFast } else { WriteWait::UntilWritten };
-        let (answer, is_acknowledged) = match to_send {
-            Some((outgoing, request)) => {
-                let (answer, outcome) = self.send_batch(outgoing, &request, is_held).await;
-                (Some(answer?), !matches!(outcome, Answer::Failed { .. }))
-            }
-            None => (None, true),
-        };
-        if answer.is_none() && !is_held && !is_promoted {
-            journaling::on_covered(&core, seat, source, path);
-        }
-        // Only now: the next process would retry a recorded request for good, although its sender
-        // has got a 5xx and may have been mended since.
-        let recorded = (is_held && is_acknowledged && core.journal.is_enabled())
-            .then(|| journaling::on_held(&core, seat, source, (&request, path), wait));
-        match recorded {
-            Some(Ok((written, copy))) => {
-                written.wait(&core).await?;
-                if let Some(copy) = copy {
-                    copy.received().await;
+        let (mut commit, counts) = self.ask_ledger(arrival).await?;
+        let mut answer = None;
+        loop {
+            match commit.step() {
+                Step::Record(entry) => {
+                    let recorded = journaling::record(&core, entry).await;
+                    commit.on_recorded(recorded, || core.now());
                 }
+                Step::Send(outgoing, request) => {
+                    let sent = self.send_batch(outgoing, request).await;
+                    commit.on_attempt(sent.attempt, sent.answer.as_ref().err().copied());
+                    answer = sent.answer.ok();
+                }
+                Step::Report => {
+                    self.yield_if_catching_up().await;
+                    let mut ledger = core.lock(&self.resolver.ledger().ledger).await;
+                    commit.report(&mut ledger, core.moment());
+                }
+                Step::Pace(request) => {
+                    self.wait_until_sent(request).await;
+                    commit.on_paced();
+                }
+                Step::Answer(result) => break result?,
             }
-            Some(Err(refusal)) if !is_promoted => return Err(refusal.into()),
-            Some(Err(_)) | None => {}
         }
-        if let Some(request) = paced.filter(|_| is_acknowledged) {
-            self.wait_until_sent(request).await;
-        }
-        drop(in_flight);
+        let (is_held, is_acknowledged) = (commit.is_held(), commit.is_acknowledged());
+        drop((commit, in_flight));
         if let Some(answer) = answer {
             let answered = self.answer_forwarded((inbound, &write), answer, counts).await;
             // The status does not show it if a 404 makes this sender back off.
@@ -174,12 +148,12 @@ impl SourceConn {
     }
 
     /// Decodes the request, lets the ledger decide, and encodes the samples to send.
-    async fn ask_ledger(&self, arrival: Arrival) -> Result<LedgerAdmission, Refusal> {
+    async fn ask_ledger(&self, arrival: Arrival) -> Result<(Commit, Option<Counts>), Refusal> {
         let SourceConn { core, resolver, .. } = self;
-        let (place, shared) = (ReaderPlace::of(arrival.request.body()), resolver.ledger());
+        let (place, shared) = (ReaderPlace::of(arrival.push.request.body()), resolver.ledger());
         let mut arrival = core.with_reader(place, |reader| arrival.read(reader)).await;
         if arrival.opened.is_none() {
-            core.check_encoding(&arrival.request).await?;
+            core.check_encoding(&arrival.push.request).await?;
         }
         loop {
             // Encode now: while we wait for the lock, the core's next request would overwrite this
@@ -193,9 +167,9 @@ impl SourceConn {
             let (mut asked, reply) = core.with_ledger((place, shared), |it| arrival.ask(it)).await;
             match reply {
                 LedgerReply::IntakeOutcome(intake, counts) => {
-                    return core
-                        .with_reader(place, move |it| asked.on_intake(intake, counts, it))
-                        .await;
+                    let commit =
+                        core.with_reader(place, move |it| asked.on_intake(intake, it)).await;
+                    return Ok((commit?, counts));
                 }
                 LedgerReply::NeedsLabel(places, value) => {
                     let labelled = move |reader: &mut BodyReader| {
@@ -208,28 +182,14 @@ impl SourceConn {
         }
     }
 
-    /// Sends the samples that are due now, and reports the outcome to the ledger.
-    async fn send_batch(
-        &self,
-        outgoing: Outgoing,
-        request: &WriteRequest,
-        is_held: bool,
-    ) -> (SourceAnswer, Answer) {
+    /// Sends the samples that are due now.
+    async fn send_batch(&self, outgoing: &Outgoing, request: &WriteRequest) -> FanOutResult {
         let SourceConn { core, resolver, slot, .. } = self;
-        let (seat, is_part) = (resolver.group(), outgoing.content != OutgoingContent::Whole);
+        let is_part = outgoing.content != OutgoingContent::Whole;
         core.handle.counters.add(Counter::Filtered, u64::from(is_part));
-        // A group's only source needs no journal record: it retries unanswered requests itself, and
-        // no held samples depend on them.
-        let is_recorded = core.journal.is_enabled()
-            && (is_held
-                || core.journal.copies == Some(ClusterMode::Mirror)
-                || !has_single_source(seat));
-        let recorded_for = is_recorded.then(|| resolver.source());
         let retry_owner = RetryOwner::Ledger(outgoing.scraped_at);
         let FanOutResult { answer, attempt } =
-            fan_out::send(core, slot, seat, recorded_for, (request, retry_owner)).await;
-        self.yield_if_catching_up().await;
-        core.lock(&resolver.ledger().ledger).await.on_attempt(outgoing, &attempt, core.moment());
+            fan_out::send(core, slot, resolver.group(), request, retry_owner).await;
         let answer = match answer {
             // The endpoint's 2xx covers only a part of the request, so we respond ourselves.
             Ok(Some((upstream, head))) if is_part && attempt.answer == Answer::Stored => {
@@ -238,14 +198,15 @@ impl SourceConn {
             }
             answer => answer,
         };
-        (answer, attempt.answer)
+        FanOutResult { answer, attempt }
     }
 }
 
 impl Arrival {
     /// Decodes the body and extracts its samples into `opened`.
     fn read(mut self, reader: &mut BodyReader) -> Arrival {
-        let (request, opened, aliases) = (&self.request, self.opened.take(), self.ledger.aliases());
+        let (request, opened, aliases) =
+            (&self.push.request, self.opened.take(), self.ledger.aliases());
         self.opened = reader
             .with_size_limit(self.decoded_bytes_max, |it| it.read(request, opened, &aliases))
             .ok();
@@ -255,14 +216,14 @@ impl Arrival {
     /// Encodes the whole outgoing request in advance, while another thread has the ledger locked.
     fn encode_ahead(&mut self, reader: &mut BodyReader) {
         let message = self.opened.as_ref().map(|it| &it.message);
-        self.written = reader.write(&self.request, message, &OutgoingContent::Whole).ok();
+        self.written = reader.write(&self.push.request, message, &OutgoingContent::Whole).ok();
     }
 
     /// Submits the decoded samples to the ledger, unless some series first need their replica label
     /// restored.
     fn ask(mut self, ledger: &mut LedgerDriver) -> (Arrival, LedgerReply) {
-        let Arrival { request, seat, source, core, opened, shard_label, path, clock, .. } =
-            &mut self;
+        let Arrival { push, core, opened, shard_label, clock, .. } = &mut self;
+        let Push { seat, source, request, path } = push;
         let at = Moment { now: clock.now(), unix_now: clock.unix_now() };
         let reading = opened.as_ref().and_then(|it| it.reading.as_ref());
         if let Some(reading) = reading.filter(|_| shard_label.is_some())
@@ -280,36 +241,19 @@ impl Arrival {
         (self, LedgerReply::IntakeOutcome(intake, counts))
     }
 
-    /// Turns the ledger's decision into an encoded request with the samples to send, or into a
-    /// refusal.
-    fn on_intake(
-        self,
-        intake: IntakeOutcome,
-        counts: Option<Counts>,
-        reader: &mut BodyReader,
-    ) -> Result<LedgerAdmission, Refusal> {
-        let Arrival { request, opened, written, core, .. } = self;
-        let (outgoing, is_held, paced) = match intake {
-            IntakeOutcome::Taken { outgoing, is_held, paced } => (outgoing, is_held, paced),
-            IntakeOutcome::Behind => return Err(Refusal::Behind),
-            IntakeOutcome::TransferInProgress => return Err(Refusal::NoLeader),
-            refused @ (IntakeOutcome::Ahead | IntakeOutcome::Full) => {
-                core.counters.add(Counter::HoldRefused, 1);
-                return Err(if matches!(refused, IntakeOutcome::Full) {
-                    Refusal::HoldFull
-                } else {
-                    Refusal::Ahead
-                });
-            }
-        };
-        let to_send = outgoing.map(|outgoing| {
+    /// Turns the ledger's decision into a commit, and encodes the samples to send.
+    fn on_intake(self, intake: IntakeOutcome, reader: &mut BodyReader) -> Result<Commit, Refusal> {
+        let Arrival { push, opened, written, journal, core, .. } = self;
+        if matches!(intake, IntakeOutcome::Ahead | IntakeOutcome::Full) {
+            core.counters.add(Counter::HoldRefused, 1);
+        }
+        Commit::of_push(push, intake, journal, |request, outgoing| {
             let (content, message) = (&outgoing.content, opened.as_ref().map(|it| &it.message));
             let written = written.filter(|_| *content == OutgoingContent::Whole);
-            let written = written.or_else(|| reader.write(&request, message, content).ok());
+            let written = written.or_else(|| reader.write(request, message, content).ok());
             // A decoded message can always be encoded. An undecodable request is sent unchanged.
-            (outgoing, written.unwrap_or_else(|| request.clone()))
-        });
-        Ok(LedgerAdmission { to_send, is_held, paced, counts, request })
+            written.unwrap_or_else(|| request.clone())
+        })
     }
 
     /// Restores the replica label on the series at these indices. Returns `None` if the label can't
@@ -320,14 +264,14 @@ impl Arrival {
         value: &str,
         BodyReader { decoder, encoder, .. }: &mut BodyReader,
     ) -> Option<()> {
-        let (labels, request) = (self.shard_label.take()?, &self.request);
+        let (labels, request) = (self.shard_label.take()?, &self.push.request);
         let label = (labels.name_to_keep()?, value.as_bytes());
         let message = request.message(decoder, self.decoded_bytes_max).ok()?;
         let message = with_label(request.protocol(), &message, places, label);
         // A held request is decoded again, under the same limit.
         let message = message.ok().filter(|it| it.len() <= self.decoded_bytes_max)?;
         let labelled = request.with_body(&encoder.encode(&message).ok()?);
-        self.request = labelled.with_received_digest(request.received_digest());
+        self.push.request = labelled.with_received_digest(request.received_digest());
         self.opened = Some(DecodedBody { message: Message::Whole(message), reading: None });
         self.written = None;
         Some(())

@@ -109,7 +109,7 @@ impl Attachment {
         connection.on_request();
         // Not after the response: another core may have the source's next request by then.
         source.on_connection(request.persistence);
-        let is_relayed = connection.claim().is_some_and(|it| it.hop == Hop::FromNode);
+        let is_relayed = claim.hop == Hop::FromNode;
         source.on_path(if is_relayed { Path::Relayed } else { Path::Direct });
         if request.intent != Intent::Read {
             source.on_body(request.kind);

@@ -15,7 +15,8 @@ impl World {
             println!("{}: {fault:?}", self.now);
         }
         // If a second's datagrams are all lost by chance, that is a cut too.
-        let is_cut = matches!(fault, Fault::Cut(..) | Fault::Lose(LOST_PERCENT_HEAVY));
+        let is_cut =
+            matches!(fault, Fault::Cut(..) | Fault::CutLeader | Fault::Lose(LOST_PERCENT_HEAVY));
         self.may_split |= is_cut && self.plan.leased == Leased::Not;
         self.note_disturbance(fault);
         match fault {
@@ -39,6 +40,11 @@ impl World {
                 self.places[place].stopped_at = self.now;
             }
             Fault::Cut(from, to) => drop(self.cuts.insert((from, to))),
+            Fault::CutLeader => {
+                let Some(leader) = self.main_leader().map(|node| node.place) else { return };
+                let others = (0..self.plan.nodes).filter(|it| *it != leader);
+                self.cuts.extend(others.flat_map(|it| [(leader, it), (it, leader)]));
+            }
             Fault::Mend => self.mend(),
             Fault::Revive => self.revive(),
             Fault::Lose(percent) => self.lost_percent = percent,
@@ -103,7 +109,7 @@ impl World {
         let (all, now) = (&mut self.disturbances, self.now);
         match fault {
             Fault::Stop(place, until) => all.add(Cause::Absent(place), now..until),
-            Fault::Cut(..) => all.begin(Cause::Cut, now),
+            Fault::Cut(..) | Fault::CutLeader => all.begin(Cause::Cut, now),
             Fault::Mend => all.end(Cause::Cut, now),
             Fault::Lose(LOST_PERCENT_HEAVY) => all.begin(Cause::Lossy, now),
             Fault::Lose(_) => all.end(Cause::Lossy, now),
@@ -136,7 +142,7 @@ impl World {
         if let Some((place, generation)) = self.rollout.1 {
             self.plan.calm = self.plan.calm.max(self.now);
             let node = self.places[place].node.as_ref().filter(|it| it.generation >= generation);
-            if !node.is_some_and(|node| node.member.is_ready(node.now())) {
+            if !node.is_some_and(|node| node.gossip.member.is_ready(node.now())) {
                 return;
             }
         }

@@ -1,24 +1,24 @@
-//! The journal of a node, as `proxy::journaling` writes it: records for its next process, and copies for
-//! the next leader. The files are the program's own, on a simulated disk.
+//! The journal of a node: records for its next process, and copies for the next leader.
+//! The files are the program's own, on a simulated disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use highlander::base::time::UnixMillis;
+use highlander::base::time::{Millis, UnixMillis};
 use highlander::cluster::io::cluster_sync::ClusterMode;
 use highlander::election::group_state::GroupState;
 use highlander::election::source_state::SourceState;
 use highlander::journal::io::hold_dir::HoldDir;
 use highlander::journal::io::recovery::{self, HoldDirSettings};
-use highlander::journal::io::summaries::build_record;
 use highlander::journal::io::transfer;
-use highlander::journal::outbox::{CopyBatch, Outbox};
+use highlander::journal::outbox::{BatchError, Outboxes};
 use highlander::journal::record::{COPY_SALT, Record, RecordContent, RecordKind, Records};
 use highlander::ledger::io::context::Moment;
 use highlander::ledger::io::driver::inherited::Inherited;
 use highlander::ledger::io::driver::inherited::RecordOrigin;
 use highlander::ledger::io::registry::LedgerHandle;
+use highlander::proxy::commit::{Entry, JournalMode};
 use highlander::proxy::inheriting::{InheritedBatch, inherit_at_startup};
 use highlander::wire::http::reply::Refusal;
 use highlander::wire::remote_write::write_request::WriteRequest;
@@ -46,13 +46,6 @@ pub struct CopyId {
     pub is_transfer: bool,
 }
 
-/// The work that goes on when a record has been copied.
-#[derive(Clone, Copy, Debug)]
-pub enum Waiter {
-    Request(u64),
-    Job(u64),
-}
-
 /// The `--hold-dir` of a machine, and all that the world has seen written there.
 pub struct Folder {
     disk: SimDisk,
@@ -63,11 +56,13 @@ pub struct Journal {
     pub folder: Option<Folder>,
     bytes_max: u64,
     dir: Option<HoldDir<SimDisk>>,
-    pub copies: Option<ClusterMode>,
-    outboxes: BTreeMap<(usize, SocketAddr), Outbox>,
-    /// The numbers of the records in each batch that is under way.
-    batches: BTreeMap<CopyId, Vec<u64>>,
-    waiters: BTreeMap<u64, Waiter>,
+    copies: Option<ClusterMode>,
+    /// One for each core.
+    pub outboxes: Vec<Outboxes>,
+    /// The batches of copies that are under way.
+    batches: BTreeSet<CopyId>,
+    /// The job that waits for each record, by the record's number.
+    waiters: BTreeMap<u64, u64>,
     transfers: BTreeMap<CopyId, Arc<LedgerHandle>>,
 }
 
@@ -79,67 +74,50 @@ impl Folder {
 
 impl Journal {
     pub fn new(plan: &Plan) -> Journal {
-        let (dir, outboxes, batches, waiters, transfers) = Default::default();
+        let (dir, batches, waiters, transfers) = Default::default();
+        let outboxes = (0..plan.cores).map(|_| Outboxes::default()).collect();
         let copies = plan.has_copies.then_some(plan.mode);
         let bytes_max = HOLD_DIR_BYTES * plan.calm.div_ceil(60_000);
         Journal { folder: None, bytes_max, dir, copies, outboxes, batches, waiters, transfers }
     }
 
-    pub fn on_tick_100ms(&mut self) {
+    pub fn mode(&self) -> JournalMode {
+        JournalMode { has_hold_dir: self.dir.is_some(), copies: self.copies }
+    }
+
+    pub fn on_tick_100ms(&mut self, now: Millis) {
+        self.outboxes.iter_mut().for_each(|it| it.forget_idle(now));
         self.dir.iter_mut().for_each(|dir| dir.on_tick_100ms().expect("the disk works"));
     }
 }
 
 impl Node {
-    /// Returns whether the request has to wait for its copy.
-    pub fn record_held(
-        &mut self,
-        id: u64,
-        core: usize,
-        seated: Seated<'_>,
-        push: &WriteRequest,
-    ) -> bool {
-        self.record(core, seated, RecordContent::held(push, push.head()), Some(Waiter::Request(id)))
-    }
-
-    /// Returns whether the waiter has to wait for a copy.
-    pub fn record(
-        &mut self,
-        core: usize,
-        (seat, source): Seated<'_>,
-        content: RecordContent<'_>,
-        waiter: Option<Waiter>,
-    ) -> bool {
-        let mut record = build_record(seat, source, content, self.unix_now());
-        self.append(&mut record, seat);
-        // In mirror mode each node gets a held request from its source.
-        let is_relayed =
-            matches!(waiter, Some(Waiter::Request(id)) if self.requests.received[&id].is_relayed());
-        let is_copied = |mode: &ClusterMode| {
-            *mode == ClusterMode::Relay || content.kind != RecordKind::Held || is_relayed
-        };
-        let Some(to) = self.journal.copies.filter(is_copied).and_then(|_| seat.next_leader())
-        else {
-            return false;
-        };
-        let (number, now) = (self.number(), self.now());
-        let outbox = self.journal.outboxes.entry((core, to)).or_default();
-        if !outbox.push(&record, number, now) {
-            return false;
+    /// Journals an entry of a job. Returns whether the job has to wait for its copy.
+    pub fn record(&mut self, entry: &Entry<'_>, core: usize, job: u64) -> bool {
+        let head = entry.request.map_or(&[][..], WriteRequest::head);
+        let mut record = entry.record(&self.groups, head, self.unix_now());
+        if entry.disk.is_some() {
+            self.append(&mut record, entry.seat);
         }
-        let waiter = waiter.filter(|_| outbox.should_wait_for_copy());
-        if outbox.begin_sending() {
+        let (Some(to), number, now) = (entry.copy_to, self.number(), self.now()) else {
+            return false;
+        };
+        let Some(queued) = self.journal.outboxes[core].push(to, &record, number, now) else {
+            return false;
+        };
+        if queued.begins_sending {
             self.send_copies(core, to);
         }
-        self.journal.waiters.extend(waiter.map(|waiter| (number, waiter)));
-        waiter.is_some()
+        let waits = entry.is_awaited() && queued.is_worth_waiting;
+        self.journal.waiters.extend(waits.then_some((number, job)));
+        waits
     }
 
     fn send_copies(&mut self, core: usize, to: SocketAddr) {
-        let next = self.journal.outboxes.entry((core, to)).or_default().next_batch();
-        if let Some(CopyBatch { bytes, numbers }) = next {
+        let now = self.now();
+        if let Some(bytes) = self.journal.outboxes[core].next_batch(to, now) {
             let id = CopyId { core, to, number: self.number(), is_transfer: false };
-            self.journal.batches.insert(id, numbers);
+            self.journal.batches.insert(id);
             self.outs.push(Out::Copies(id, bytes));
         }
     }
@@ -164,30 +142,23 @@ impl Node {
     }
 
     /// The other node has taken a batch, or has failed to.
-    pub fn on_copied(&mut self, id: CopyId, result: Result<(), ()>) {
+    pub fn on_copied(&mut self, id: CopyId, result: Result<(), BatchError>) {
         if let Some(shared) = self.journal.transfers.remove(&id) {
             shared
                 .ledger
                 .lock_blocking()
-                .on_transferred(result.map_err(|()| String::new()), self.now());
+                .on_transferred(result.map_err(|why| why.to_string()), self.now());
             return self.transfer(&shared);
         }
-        let Some(mut numbers) = self.journal.batches.remove(&id) else { return };
-        let now = self.now();
-        let outbox = self.journal.outboxes.entry((id.core, id.to)).or_default();
-        match result {
-            Ok(()) => outbox.on_taken(),
-            Err(()) => numbers.extend(outbox.on_failed(now)),
+        if !self.journal.batches.remove(&id) {
+            return;
         }
+        let now = self.now();
+        let numbers = self.journal.outboxes[id.core].on_sent(id.to, &result, now);
         self.send_copies(id.core, id.to);
         for number in numbers {
-            match self.journal.waiters.remove(&number) {
-                Some(Waiter::Job(job)) => self.on_job_copied(job),
-                Some(Waiter::Request(id)) => {
-                    self.requests.received.entry(id).and_modify(|it| it.awaits_copy = false);
-                    self.answer_if_done(id);
-                }
-                None => {}
+            if let Some(job) = self.journal.waiters.remove(&number) {
+                self.on_job_copied(job);
             }
         }
     }
@@ -223,7 +194,8 @@ impl Node {
         for (group, news) in news.filter(|_| taken.is_ok()) {
             self.outs.push(Out::Learned(group, news));
         }
-        self.outs.push(Out::Copied(from, id, taken.map_err(drop)));
+        let result = taken.map_err(|refusal| BatchError::Failed(refusal.status().1.into()));
+        self.outs.push(Out::Copied(from, id, result));
     }
 
     /// Takes in the journal of the earlier processes on this machine.

@@ -86,6 +86,12 @@ fn groups_spread_over_nodes_that_join_and_leave() {
 }
 
 #[test]
+fn a_leader_that_is_cut_off_stores_no_round_that_the_next_one_stores_again() {
+    let run = |seed| World::new(Plan::with_leader_cut_off(seed, Mutation::None)).run();
+    CLUSTER.assert_world("cluster, cut leader", SEEDS / 4, run);
+}
+
+#[test]
 fn the_promoted_source_flows_after_two_deaths_in_one_outage() {
     let run = |seed| World::new(Plan::with_two_deaths_in_an_outage(seed)).run();
     CLUSTER.assert_world("cluster, two deaths", SEEDS, run);
@@ -214,5 +220,13 @@ fn every_mutation_of_transfers_and_of_the_hold_dir_is_caught() {
     CLUSTER.assert_all_noticed(SEEDS_OF_MUTATION, (Mutation::None, Mutation::OF_TRANSFERS), run);
     let run = |seed, mutation| World::new(Plan::with_all_killed_in_an_outage(seed, mutation)).run();
     let mutations = (Mutation::None, &[Mutation::IgnoreJournal][..]);
+    CLUSTER.assert_all_noticed(SEEDS_OF_MUTATION / 20, mutations, run);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs many seeds")]
+fn every_mutation_of_a_leader_that_is_cut_off_is_caught() {
+    let run = |seed, mutation| World::new(Plan::with_leader_cut_off(seed, mutation)).run();
+    let mutations = (Mutation::None, &[Mutation::SendWithoutCopy][..]);
     CLUSTER.assert_all_noticed(SEEDS_OF_MUTATION / 20, mutations, run);
 }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use highlander::base::limits::{COPIES_DEADLINE, LEADER_WAIT_TIMEOUT, TRANSFER_BATCH_TIMEOUT};
+use highlander::journal::outbox::BatchError;
 use highlander::ledger::group_ledger::{Answer, LimitKind};
 use highlander::wire::seal::Stamp;
 
@@ -16,7 +17,7 @@ use crate::cluster::sender::Point;
 use crate::cluster::world::{At, Happens, ToNode, World, is_traced};
 use crate::lateness::{GRACE, push_period};
 
-pub const UNANSWERED: Answer = Answer::Failed { retry_after: None };
+const UNANSWERED: Answer = Answer::Failed { retry_after: None };
 const SKIPPED_AFTER: u64 = 3_000;
 const REMOTE_TIMEOUT: u64 = 3_000;
 /// The timeout for a node that has taken the connection, and for one that has not.
@@ -34,7 +35,7 @@ impl World {
         let pods =
             self.places.iter().map(|it| it.renamed_at.partition_point(|at| *at <= self.now) as u8);
         let peers = Vec::from_iter(pods.enumerate().map(|(place, pod)| address(place, pod)));
-        self.places[place].node.iter_mut().for_each(|it| it.member.set_peers(&peers));
+        self.places[place].node.iter_mut().for_each(|it| it.gossip.member.set_peers(&peers));
     }
 
     pub fn post(&mut self, from: usize, to: usize, stamp: Stamp, payload: Vec<u8>) {
@@ -90,18 +91,18 @@ impl World {
         let (to, delay) = (place_of(id.to), self.delay());
         let it = &self.places[to];
         let timeout = if id.is_transfer { TRANSFER_BATCH_TIMEOUT } else { COPIES_DEADLINE };
-        let failed = Happens::ToNode(at, ToNode::Copied(id, Err(())));
+        let failed = |error| Happens::ToNode(at, ToNode::Copied(id, Err(error)));
         if !self.is_joined(at.0, to) || it.has_vanished || !self.is_current(id.to) {
-            self.after(timeout.0, failed);
+            self.after(timeout.0, failed(BatchError::TimedOut));
         } else if it.node.as_ref().is_some_and(|node| !node.is_draining) {
             self.after(delay, Happens::ToNode((to, it.lives), ToNode::Copies(at, id, bytes)));
-            self.after(timeout.0, failed);
+            self.after(timeout.0, failed(BatchError::TimedOut));
         } else {
-            self.after(delay, failed);
+            self.after(delay, failed(BatchError::Failed("it refuses connections".into())));
         }
     }
 
-    pub fn answer_copy(&mut self, from: At, to: At, id: CopyId, result: Result<(), ()>) {
+    pub fn answer_copy(&mut self, from: At, to: At, id: CopyId, result: Result<(), BatchError>) {
         let delay = self.delay();
         if self.is_joined(from.0, to.0) {
             self.after(delay, Happens::ToNode(to, ToNode::Copied(id, result)));

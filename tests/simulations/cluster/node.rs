@@ -1,32 +1,24 @@
-//! One node: the program's threads as steps in simulated time. Groups, sources, marks, and the code
-//! between cluster and groups are the program's own; only its I/O is modelled.
+//! One node: the program's threads as steps in simulated time. Its gossip, routes, commits, ticker and
+//! ledgers are the program's own; only sockets, disk and clocks are modelled.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use highlander::base::limits::{
-    GOSSIP_SLEEP_MAX, LOW_MARKS_ANNOUNCED_EVERY, SETTLE_BY_NAME_MAX, SETTLE_MAX, SOURCES_MAX,
-    STALL_THRESHOLD,
-};
+use highlander::base::limits::{SETTLE_BY_NAME_MAX, SETTLE_MAX, SOURCES_MAX, STALL_THRESHOLD};
 use highlander::base::time::{Millis, UnixMillis};
-use highlander::cluster::group_status::GroupLeader as Led;
-use highlander::cluster::io::cluster_sync::{ClusterMode, ClusterSync};
-use highlander::cluster::member::{
-    ClusterMember, LeaseKind, MemberEffect as Follows, MemberSettings,
-};
-use highlander::cluster::message::ClusterMessage;
+use highlander::cluster::io::cluster_sync::ClusterMode;
+use highlander::cluster::io::gossip::Gossip;
+use highlander::cluster::member::{ClusterMember, LeaseKind, MemberSettings};
 use highlander::cluster::node::Node as Identity;
 use highlander::cluster::swim::OutgoingDatagram;
-use highlander::election::agenda::{Agenda, Duty};
 use highlander::election::expiry::Expiry;
 use highlander::election::group_state::{GroupRegistry, GroupState};
-use highlander::election::group_view::NodeRole;
-use highlander::election::source::{GroupName, SourceName};
+use highlander::election::source::SourceName;
 use highlander::election::thread_settings::ThreadSettings;
+use highlander::journal::outbox::BatchError;
 use highlander::ledger::io::body_reader::BodyReader;
-use highlander::ledger::io::context::{LedgerContext, Moment};
-use highlander::ledger::io::memory::HoldMemory;
-use highlander::ledger::io::registry::{LedgerAgenda, LedgerHandle, LedgerRegistry};
+use highlander::ledger::io::context::Moment;
+use highlander::ledger::io::registry::{LedgerHandle, LedgerRegistry};
 use highlander::proxy::ticker::{Monitors, Ticker};
 use highlander::runtime::clock::Clock;
 use highlander::runtime::log::{Format, Level, Log};
@@ -41,6 +33,7 @@ use crate::cluster::record::News;
 use crate::cluster::requests::Requests;
 use crate::cluster::sender::Point;
 use crate::cluster::world::{At, is_traced};
+use crate::process::{self, LedgerTicks};
 use crate::time::SimulatedTime;
 
 pub const EXPIRY: Expiry = Expiry { expiry: Millis(5_000), expiry_max: Millis(12_000) };
@@ -62,7 +55,7 @@ pub enum Out {
     /// The process has taken it upon itself to deliver these samples.
     Held(Group, Vec<Point>),
     Copies(CopyId, Vec<u8>),
-    Copied(At, CopyId, Result<(), ()>),
+    Copied(At, CopyId, Result<(), BatchError>),
     Answer(Who, u16),
     /// The attempt of this number relays this request to the leader, at this address.
     Relay(u64, u64, SocketAddr, NodeConn),
@@ -105,7 +98,7 @@ pub struct Node {
     pub mutation: Mutation,
     pub cores: usize,
     pub groups: Arc<GroupRegistry>,
-    pub member: ClusterMember,
+    pub gossip: Gossip,
     pub requests: Requests,
     pub ledgers: Arc<LedgerRegistry>,
     pub journal: Journal,
@@ -119,21 +112,15 @@ pub struct Node {
     pub is_terminated: bool,
     /// The node has left, takes no more requests, and ends when its ledgers allow it.
     pub is_draining: bool,
-    cluster_sync: ClusterSync,
     ticker: Ticker,
     monitors: Monitors,
-    ledger_agenda: LedgerAgenda,
-    /// Each ledger gets every tick, whether it is due or not.
-    ticks_all: bool,
+    ledger_ticks: LedgerTicks,
     wall_time: &'static SimulatedTime,
     born: u64,
     drift: i64,
     skew: i64,
     sequence: u64,
     next_number: u64,
-    next_look: Millis,
-    next_release: Millis,
-    next_copies: Millis,
     next_tick: Millis,
     last_core_tick: Millis,
     distrust_until: Millis,
@@ -156,19 +143,8 @@ impl Node {
             is_mirror: plan.mode == ClusterMode::Mirror,
             ..ThreadSettings::default()
         };
-        let shared_settings = settings.shared();
-        let ledgers = Arc::new(LedgerRegistry::new(LedgerContext {
-            groups: groups.clone(),
-            settings: shared_settings.clone(),
-            memory: Arc::new(HoldMemory::new(plan.memory)),
-            history: Arc::default(),
-            losses: Arc::default(),
-            values: Arc::default(),
-            searches: Default::default(),
-            hasher: SeriesHasher::new(plan.hash_seed),
-            label_table: Arc::default(),
-            log: log(),
-        }));
+        let hasher = SeriesHasher::new(plan.hash_seed);
+        let ledgers = process::ledgers(&groups, settings, plan.memory, hasher.clone());
         let wall_time: &SimulatedTime = Box::leak(Box::new(SimulatedTime::at(0)));
         let clock = Clock::new(wall_time);
         let now = Millis(1);
@@ -192,62 +168,38 @@ impl Node {
             seed,
         };
         let peers: Vec<SocketAddr> = (0..plan.nodes).map(|it| address(it, 0)).collect();
+        let member = ClusterMember::new(setting, &peers, now)
+            .with_first_settle_max(plan.name_delay.map_or(settle_max, |_| SETTLE_BY_NAME_MAX));
+        let gossip =
+            Gossip::new(member, process::cluster_sync(&ledgers, plan.mode, clock), plan.has_copies);
+        // The simulated storage has no queue.
+        gossip.handle.set_delivering(true);
         Node {
             place,
             generation,
             mutation: plan.mutation,
             cores: plan.cores,
-            member: ClusterMember::new(setting, &peers, now)
-                .with_first_settle_max(plan.name_delay.map_or(settle_max, |_| SETTLE_BY_NAME_MAX)),
+            gossip,
             requests: Requests::default(),
             journal: Journal::new(plan),
-            body_reader: BodyReader::new(SeriesHasher::new(plan.hash_seed), 1 << 20),
+            body_reader: BodyReader::new(hasher, 1 << 20),
             outs: Vec::new(),
             inbox: Vec::new(),
             world: born,
             is_mirror: plan.mode == ClusterMode::Mirror,
             is_terminated: false,
             is_draining: false,
-            cluster_sync: ClusterSync {
-                groups: groups.clone(),
-                mode: plan.mode,
-                thread_settings: shared_settings.clone(),
-                ledgers: ledgers.clone(),
-                cores: Vec::new(),
-                clock,
-                log: log(),
-                counters: Arc::default(),
-                synced: Default::default(),
-                unregistered: Vec::new(),
-                leaderless_groups: Vec::new(),
-                transfers: Default::default(),
-                mirrors: Default::default(),
-            },
-            ticker: Ticker {
-                cores: Vec::new(),
-                groups: groups.clone(),
-                clock,
-                log: log(),
-                counters: Arc::default(),
-                shared_settings,
-                settings: Arc::new(settings),
-                ledgers: ledgers.clone(),
-                state_file: None,
-            },
+            ticker: process::ticker(&ledgers, clock),
             groups,
             ledgers,
             monitors: Monitors::default(),
-            ledger_agenda: LedgerAgenda::default(),
-            ticks_all: false,
+            ledger_ticks: LedgerTicks::default(),
             wall_time,
             born,
             drift: plan.drifts[place],
             skew: plan.skews[place],
             sequence: 0,
             next_number: 0,
-            next_look: now,
-            next_release: now,
-            next_copies: now,
             next_tick: Millis(TICK),
             last_core_tick: now,
             distrust_until: Millis(0),
@@ -322,13 +274,13 @@ impl Node {
 
     /// Moves the main group's lead to another node, as an operator does.
     pub fn give_away(&mut self) {
-        self.cluster_sync.transfers.request(Group::Main.name(), self.now());
+        self.gossip.handle.request_lead_transfer(Group::Main.name());
     }
 
     /// Begins a planned stop.
     pub fn terminate(&mut self) {
         self.is_terminated = true;
-        self.cluster_sync.transfers.leave(self.now());
+        self.gossip.leave(self.now());
     }
 
     /// Returns whether a planned stop has come to its end, and tells the other nodes then.
@@ -341,10 +293,8 @@ impl Node {
         let is_idle = self.requests.received.is_empty() && self.requests.jobs.is_empty();
         let has_stopped = self.is_draining && self.ledgers.all().values().all(is_done) && is_idle;
         if has_stopped {
-            self.member.announce_leave(self.now());
-            for OutgoingDatagram { to, payload } in self.member.take_datagrams() {
-                self.say(to, payload);
-            }
+            let datagrams = self.gossip.last_turn(self.now());
+            self.say(datagrams);
         }
         has_stopped
     }
@@ -358,149 +308,46 @@ impl Node {
     /// The cluster has given the node the lead: it may have no group yet.
     pub fn has_lead(&self, group: Group) -> bool {
         let now = self.now();
-        self.member.led_groups().any(|led| Group::of(led.group) == group && now < led.until)
+        self.gossip.member.led_groups().any(|led| Group::of(led.group) == group && now < led.until)
     }
 
     /// Runs the gossip thread once.
     pub fn on_gossip(&mut self) {
         let now = self.now();
         for (stamp, payload) in std::mem::take(&mut self.inbox) {
-            self.promise_otherwise(&payload);
-            // Membership effects of earlier datagrams are dropped.
-            let _ = self.member.on_datagram(stamp, &payload, now);
+            let payload = self.mutate_datagram(payload);
+            // A datagram that the network has doubled is refused.
+            let _ = self.gossip.member.on_datagram(stamp, &payload, now);
         }
-        if now >= self.next_look {
-            self.next_look = now.after(GOSSIP_SLEEP_MAX);
-            self.cluster_sync.sync_groups(&mut self.member, now);
-            self.is_draining |= self.cluster_sync.transfers.has_left(&self.member, now);
-        }
-        self.member.on_time(now);
-        let effects = self.member.take_effects();
-        self.cluster_sync.fence_lost_groups(&effects);
-        for outcome in effects {
-            if let Follows::LeaderChanged(group, lead, status) = outcome {
-                self.on_led(&group, lead, status, now);
-            }
-        }
-        self.cluster_sync.update_lease_ends(&mut self.member);
-        if now >= self.next_release {
-            self.next_release = now.after(LOW_MARKS_ANNOUNCED_EVERY);
-            if self.mutation != Mutation::IgnoreFloor {
-                self.cluster_sync.release_delivered_samples(&self.member);
-            }
-            if self.mutation != Mutation::TrustMirrors {
-                self.cluster_sync.watch_mirrors(&mut self.member, now);
-            }
-            self.cluster_sync.spread(&mut self.member, true, now);
-            self.release_alone();
-        }
-        if self.journal.copies.is_some() && now >= self.next_copies {
-            self.next_copies = now.after(LOW_MARKS_ANNOUNCED_EVERY);
-            self.member.announce_accepts_copies();
-            self.cluster_sync.update_next_leaders(&self.member);
-        }
-        let changes = self.member.take_changes();
-        if !changes.is_empty() {
-            self.cluster_sync.on_members();
-            self.next_copies = now;
-        }
-        for change in changes {
+        let roles = |node: &Node| Group::ALL.map(|it| node.group(it).map(|it| it.view().role));
+        let before = roles(self);
+        let datagrams = self.gossip.turn(now);
+        let after = roles(self);
+        self.mutate_groups(before);
+        self.is_draining |= self.gossip.has_left(now);
+        if after != before {
             if is_traced() {
-                println!("{}: node {} {change:?}", self.world, self.place);
+                println!("{}: node {} is {after:?}", self.world, self.place);
             }
+            self.wake();
         }
-        for OutgoingDatagram { to, payload } in self.member.take_datagrams() {
-            self.say(to, payload);
+        self.say(datagrams);
+    }
+
+    pub fn say(&mut self, datagrams: Vec<OutgoingDatagram>) {
+        for OutgoingDatagram { to, payload } in datagrams {
+            let stamp = self.stamp();
+            self.outs.push(Out::Datagram(to, stamp, payload));
         }
     }
 
-    fn on_led(
-        &mut self,
-        group: &GroupName,
-        lead: Led,
-        mut status: Option<Box<highlander::cluster::group_status::GroupStatus>>,
-        now: Millis,
-    ) {
-        if let Some(status) = status.as_mut().filter(|_| self.mutation == Mutation::IgnoreFloor) {
-            status.low_mark = None;
-        }
-        if let (Mutation::RaiseFloor, Led::ThisNode, Some(group)) =
-            (self.mutation, lead, self.group(Group::of(group)))
-        {
-            group.on_delivered_elsewhere(self.unix_now());
-        }
-        if is_traced() {
-            println!(
-                "{}: node {} {:?} {lead:?} {status:?}",
-                self.world,
-                self.place,
-                Group::of(group)
-            );
-        }
-        self.cluster_sync.on_leader_changed(&self.member, group, lead, status, now);
-        if self.mutation == Mutation::ForgetProgress
-            && let Some(group) = self.groups.all().get(group)
-        {
-            group.set_progress(None);
-        }
-        self.wake();
-    }
-
-    fn say(&mut self, to: SocketAddr, payload: Vec<u8>) {
+    pub fn stamp(&mut self) -> Stamp {
         self.sequence += 1;
-        let stamp =
-            Stamp { process: self.generation << 8 | self.place as u64, sequence: self.sequence };
-        self.outs.push(Out::Datagram(to, stamp, payload));
+        Stamp { process: self.generation << 8 | self.place as u64, sequence: self.sequence }
     }
 
-    fn promise_otherwise(&mut self, payload: &[u8]) {
-        if !matches!(self.mutation, Mutation::PromiseTwice | Mutation::ReleasePromises) {
-            return;
-        }
-        let (now, me) = (self.now(), self.member.me());
-        let Ok(ClusterMessage::LeaseRequest(from, round, wanted)) = ClusterMessage::decode(payload)
-        else {
-            return;
-        };
-        let keys: Vec<_> = wanted.iter().map(|(key, _)| *key).collect();
-        match self.mutation {
-            Mutation::PromiseTwice => {
-                self.say(from.address, ClusterMessage::LeaseGrant(me, round, keys).encode());
-            }
-            Mutation::ReleasePromises => {
-                for place in 0..8 {
-                    let other = Identity::with_address(address(place, 0));
-                    let round = highlander::cluster::lease::LeaseRequestId(u64::MAX);
-                    let back = ClusterMessage::LeaseReturn(other, round, keys.clone());
-                    self.sequence += 1;
-                    let process = 1 << 40 | self.generation << 8 | self.place as u64;
-                    let stamp = Stamp { process, sequence: self.sequence };
-                    let _ = self.member.on_datagram(stamp, &back.encode(), now);
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// Has each thread visit all groups in its next round, as if there were no deadlines. A ledger's
-    /// bell stays silent, so that it can assert that such a tick has no work.
     pub fn visit_all(&mut self) {
-        self.ticks_all = true;
-        for group in self.groups.all().values() {
-            [Duty::Election, Duty::Gossip].into_iter().for_each(|it| group.bell.ring_for(it));
-        }
-    }
-
-    fn release_alone(&mut self) {
-        if self.mutation == Mutation::ReleaseAlone {
-            let groups = self.groups.all();
-            for group in groups
-                .values()
-                .filter(|it| matches!(it.view().role, NodeRole::Mirror | NodeRole::LeaderGone))
-            {
-                group.on_delivered_elsewhere(self.unix_now().before(Millis(1000)));
-            }
-        }
+        self.ledger_ticks.visit_all(&self.groups);
     }
 
     /// Runs the ticker once, and the cores that it wakes.
@@ -522,26 +369,19 @@ impl Node {
                 println!("{}: node {} {group:?} {:?}", self.world, self.place, seat.view());
             }
         }
-        self.journal.on_tick_100ms();
-        let at = self.moment();
-        let mut agenda = std::mem::take(&mut self.ledger_agenda);
-        let (own, ticks_all) = (agenda.updated(&self.ledgers, |_| true), self.ticks_all);
-        let visit = if ticks_all { Agenda::visit_all } else { Agenda::visit_due };
-        visit(own, at.now, |shared: &mut Arc<LedgerHandle>| {
-            if !ticks_all && let Some(due) = shared.ledger.lock_blocking().pass_if_idle(at.now) {
-                return due;
-            }
+        self.journal.on_tick_100ms(now);
+        let (at, mut ticks) = (self.moment(), std::mem::take(&mut self.ledger_ticks));
+        ticks.run(&self.ledgers.clone(), now, |shared| {
             shared.ledger.lock_blocking().on_tick(&self.ticker.counters, at);
             self.send_due(shared);
-            shared.run_jobs(&mut self.body_reader, &self.ticker.counters, at.now);
+            shared.run_jobs(&mut self.body_reader, &self.ticker.counters, now);
             self.transfer(shared);
-            shared.ledger.lock_blocking().rest(at.now)
         });
-        self.ledger_agenda = agenda;
+        self.ledger_ticks = ticks;
         for shared in self.ledgers.all().values().filter(|_| is_tick) {
             shared.ledger.lock_blocking().assert_invariants();
         }
-        self.member.leadership().assert_invariants();
+        self.gossip.member.leadership().assert_invariants();
         self.answer_paced();
         self.wake();
     }

@@ -25,6 +25,8 @@ pub enum Fault {
     Stop(usize, u64),
     /// No datagram or request goes from the first node to the second.
     Cut(usize, usize),
+    /// The leader is cut off from all other nodes, and still reaches the storage.
+    CutLeader,
     /// All cuts are mended; all dead nodes and sources start again.
     Mend,
     /// All dead nodes start again.
@@ -324,6 +326,22 @@ impl Plan {
             plan.faults.push((steady + dice.between(0, 20_000), Fault::Terminate(place)));
         }
         plan.calm = steady + 45_000;
+        plan
+    }
+
+    /// A leader with a lease and copies is cut off, and has some seconds of its lease left.
+    pub fn with_leader_cut_off(seed: u64, mutation: Mutation) -> Plan {
+        let mut plan = Plan {
+            leased: Leased::ByMajority,
+            has_copies: true,
+            memory: usize::MAX,
+            lost_percent: 0,
+            judged_from: FIRST as i64,
+            ..Plan::with_nodes(&[3], seed, mutation)
+        };
+        let cut = FIRST + plan.dice.between(5_000, 15_000);
+        plan.calm = cut + plan.dice.between(5_000, 20_000);
+        plan.faults = vec![(cut, Fault::CutLeader), (plan.calm, Fault::Mend)];
         plan
     }
 

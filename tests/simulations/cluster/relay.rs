@@ -29,7 +29,7 @@ impl Node {
         self.outs.push(Out::Relay(serial, id, to, link));
         if self.mutation == Mutation::AnswerRelayed {
             let received = self.requests.received.get(&id).cloned();
-            self.answer(id, 204);
+            self.answer(id, Ok(204));
             self.requests.received.extend(received.map(|received| (id, received)));
         }
     }
@@ -43,7 +43,7 @@ impl Node {
         }
         match status {
             MISDIRECTED => self.park(id),
-            _ => self.answer(id, status),
+            _ => self.answer(id, Ok(status)),
         }
     }
 

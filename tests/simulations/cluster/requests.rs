@@ -1,20 +1,25 @@
-//! Requests on a node: given to the ledger, forwarded unread, parked or relayed, as `proxy::conn` does.
+//! The connections of a node, and the requests on them, each of which follows the program's [`Route`].
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use highlander::base::limits::LEADER_WAIT_TIMEOUT;
 use highlander::base::time::{Millis, UnixMillis};
-use highlander::election::group_state::GroupState;
-use highlander::election::group_view::{Event, HeardSource, NodeRole, RouteDecision};
-use highlander::election::io::publish::publish;
-use highlander::election::source::{Payload, SourceName, Weight};
+use highlander::election::group_state::{GroupRegistry, GroupState};
+use highlander::election::source::{Certainty, Payload, SourceName, Weight};
 use highlander::election::source_state::{SenderReaction, SourceState};
-use highlander::ledger::io::driver::{IntakeOutcome, Path};
-use highlander::ledger::state::held::RequestId;
-use highlander::ledger::state::pacing::PACED_MAX;
-use highlander::wire::http::reply::MISDIRECTED;
+use highlander::ledger::io::driver::{Outgoing, Path};
+use highlander::proxy::commit::{Commit, Push};
+use highlander::proxy::route::Route;
+use highlander::sender::claim::{Claim, Hop};
+use highlander::sender::connection::Connection;
+use highlander::sender::io::attachment::{Attachment, HeardRequest};
+use highlander::wire::http::head::{Head, Persistence, header_room};
+use highlander::wire::http::reply::Refusal;
+use highlander::wire::remote_write::announcement::{BodyKind, Intent};
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::cluster::endpoint::read;
@@ -24,6 +29,9 @@ use crate::cluster::record::News;
 use crate::cluster::relay::Relaying;
 use crate::cluster::sender::Sender;
 use crate::cluster::sending::Job;
+
+/// The claim names the source, so the head does not.
+const HEAD: &[u8] = b"POST /w HTTP/1.1\r\nHost: highlander\r\nContent-Length: 0\r\n\r\n";
 
 /// A connection: a source's queue and shard, or one from another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,29 +48,26 @@ pub enum Origin {
 }
 
 /// A request whose last byte has been read.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Received {
     pub origin: Origin,
     pub sender: Sender,
     pub push: WriteRequest,
-    pub core: usize,
-    pub source: Arc<SourceState>,
-    /// The answer, once the endpoint has given it or has no part in it.
-    pub status: Option<u16>,
-    pub awaits_copy: bool,
-    /// The request is held, and is recorded once the endpoint has answered for its other samples.
-    pub is_unrecorded: bool,
-    /// The ledger's name of a paced request, and the end of its delay once that has begun.
-    paced: Option<(RequestId, Option<Millis>)>,
-    group: Arc<GroupState>,
-    due: Millis,
+    core: usize,
+    source: Arc<SourceState>,
+    /// A node notices that a connection is closed only when it has answered its request.
+    link: Rc<RefCell<Link>>,
+    /// The end of the wait for a leader, once that has begun.
+    parked_until: Option<Millis>,
+}
+
+/// A connection, and the source behind it.
+struct Link {
+    connection: Connection,
+    attachment: Attachment,
 }
 
 impl Received {
-    pub fn is_relayed(&self) -> bool {
-        matches!(self.origin, Origin::Relayed(_))
-    }
-
     pub fn conn(&self) -> Conn {
         match self.origin {
             Origin::Direct((queue, shard, _)) => Conn::Direct(queue, shard),
@@ -73,8 +78,7 @@ impl Received {
 
 #[derive(Default)]
 pub struct Requests {
-    /// The source behind each connection, with the first seat of its group.
-    known: BTreeMap<Conn, (Arc<GroupState>, Arc<SourceState>)>,
+    links: BTreeMap<Conn, Rc<RefCell<Link>>>,
     pub received: BTreeMap<u64, Received>,
     parked: Vec<u64>,
     pub jobs: BTreeMap<u64, Job>,
@@ -85,24 +89,34 @@ pub struct Requests {
     pub idle: BTreeMap<(Conn, SocketAddr), Vec<NodeConn>>,
 }
 
-pub fn name(replica: usize) -> SourceName {
-    SourceName::Named(vec![b'a' + replica as u8].into())
-}
+impl Link {
+    fn new(groups: &GroupRegistry, sender: Sender, hop: Hop) -> Link {
+        let name = SourceName::Named(vec![b'a' + sender.replica as u8].into());
+        let address = SocketAddr::from(([10, 1, sender.group as u8, sender.replica as u8], 1));
+        let (group, weight) = (sender.group.name(), Weight(sender.weight));
+        let claim =
+            Claim { hop, ..Claim::relayed(group, name, weight, address, Certainty::Certain) };
+        let attachment = Attachment::new(groups, &claim).expect("there is room");
+        let (mut connection, mut room) =
+            (Connection::new(address, 0, Arc::default()), header_room());
+        let head = Head::parse(HEAD, &mut room).expect("it is valid").expect("it is whole");
+        connection.on_head(&head, claim);
+        Link { connection, attachment }
+    }
 
-fn address_of(sender: Sender) -> SocketAddr {
-    SocketAddr::from(([10, 1, sender.group as u8, sender.replica as u8], 1))
+    /// Attaches the source again if it has moved to another seat.
+    fn follow_source(&mut self, groups: &GroupRegistry) {
+        if !self.attachment.is_in_seat() {
+            let claim = self.connection.claim().expect("a head came before");
+            self.attachment = Attachment::new(groups, claim).expect("there is room");
+        }
+    }
 }
 
 impl Node {
     /// Ends closed connections, with those over which their requests were relayed.
     pub fn on_closed(&mut self, is_closed: impl Fn(&Conn) -> bool) {
-        self.requests.known.retain(|conn, (_, source)| {
-            let is_closed = is_closed(conn);
-            if is_closed {
-                source.detach();
-            }
-            !is_closed
-        });
+        self.requests.links.retain(|conn, _| !is_closed(conn));
         let outs = &mut self.outs;
         self.requests.idle.retain(|(conn, to), links| {
             let is_closed = is_closed(conn);
@@ -120,170 +134,123 @@ impl Node {
             Conn::Direct(queue, shard) => (queue * 7 + shard) % self.cores,
             Conn::Node((from, _, link)) => (from + link as usize) % self.cores,
         };
-        let name = name(sender.replica);
-        if self.requests.known.get(&conn).is_some_and(|(_, source)| source.name != name) {
-            self.on_closed(|other| *other == conn);
-        }
-        let (group, source) = self.requests.known.entry(conn).or_insert_with(|| {
-            let (group, weight) = (sender.group.name(), Weight(sender.weight));
-            let attached = self.groups.attach(&group, &name, weight, address_of(sender));
-            let (seat, source) = attached.expect("there is room");
-            (self.groups.first_seat(&seat), source)
-        });
-        source.on_heard(core, now);
-        source.on_remote_write();
-        if self.is_mirror && matches!(origin, Origin::Direct(_)) {
-            source.mirror.on_direct_request(now);
-        } else if self.is_mirror {
-            source.mirror.on_relayed_request();
-        }
-        let received = Received {
-            origin,
-            sender,
-            push,
+        let is_direct =
+            matches!(origin, Origin::Direct(_)) || self.mutation == Mutation::RelayTwice;
+        let hop = if is_direct { Hop::FromSource } else { Hop::FromNode };
+        let new = || Rc::new(RefCell::new(Link::new(&self.groups, sender, hop)));
+        let link = self.requests.links.entry(conn).or_insert_with(new).clone();
+        let heard = HeardRequest {
+            payload: Payload::RemoteWrite,
+            kind: BodyKind::Write(push.protocol()),
+            intent: Intent::Metrics,
+            persistence: Persistence::KeepAlive,
+            is_mirror: self.is_mirror,
             core,
-            source: source.clone(),
-            status: None,
-            awaits_copy: false,
-            is_unrecorded: false,
-            paced: None,
-            group: group.clone(),
-            due: now.after(LEADER_WAIT_TIMEOUT),
+            now,
         };
+        link.borrow_mut().follow_source(&self.groups);
+        let source = {
+            let Link { connection, attachment } = &mut *link.borrow_mut();
+            attachment.on_request(connection, heard, &self.groups, &log());
+            attachment.source.clone()
+        };
+        let received = Received { origin, sender, push, core, source, link, parked_until: None };
         self.requests.received.insert(id, received);
         self.route(id);
     }
 
-    /// Returns the seat in which a source is now.
-    pub fn seat_of(&self, group: &Arc<GroupState>, source: &SourceState) -> Arc<GroupState> {
-        let own = self.groups.seats_of(group).into_iter().find(|seat| source.is_in_seat(seat.id));
-        own.unwrap_or_else(|| group.clone())
-    }
-
-    fn judge(&self, seat: &GroupState, received: &Received) -> RouteDecision {
-        let (source, weight) = (&*received.source, Weight(received.sender.weight));
-        match self.mutation {
-            Mutation::IgnoreUntil => seat.view().judge(source.id, weight, Payload::RemoteWrite),
-            _ => seat.judge((source, weight), Payload::RemoteWrite, || self.now()),
-        }
-    }
-
     fn route(&mut self, id: u64) {
-        let Some(received) = self.requests.received.get(&id).cloned() else { return };
-        let seat = self.seat_of(&received.group, &received.source);
-        if self.judge(&seat, &received) == RouteDecision::Elect {
-            let heard = HeardSource {
-                source: received.source.id,
-                weight: Weight(received.sender.weight),
-                address: address_of(received.sender),
-                payload: Payload::RemoteWrite,
-            };
-            publish(&self.groups, &log(), &seat, Event::Heard(heard), Millis(0));
-        }
-        let may_relay =
-            matches!(received.origin, Origin::Direct(_)) || self.mutation == Mutation::RelayTwice;
-        let follows = !matches!(seat.view().role, NodeRole::Leader | NodeRole::LeaderUnknown);
-        match self.judge(&seat, &received) {
-            _ if follows && !may_relay => self.answer(id, MISDIRECTED),
-            RouteDecision::Forward if self.ledgers.of(&seat).is_unread() => {
-                self.forward_unread(id, &seat, received)
+        let received = self.requests.received[&id].clone();
+        let now = if self.mutation == Mutation::IgnoreUntil { Millis(0) } else { self.now() };
+        let (route, seat) = {
+            let mut link = received.link.borrow_mut();
+            link.follow_source(&self.groups);
+            let (context, attachment) = (&self.ledgers.context, &link.attachment);
+            let is_unread = || self.ledgers.of(&attachment.seat).is_unread();
+            let route = Route::decide(context, attachment, Payload::RemoteWrite, is_unread, || now);
+            (route, attachment.seat.clone())
+        };
+        match route {
+            Ok(Route::Forward) => self.forward_unread(id, received),
+            Ok(Route::Merge) => self.merge(id, seat, received),
+            Ok(Route::Relay(to)) => self.relay(id, to),
+            Ok(Route::Park) => self.park(id),
+            Ok(Route::Discard) => {
+                self.outs.push(Out::Violation("remote write is discarded".into()))
             }
-            RouteDecision::Forward | RouteDecision::Hold => self.merge(id, &seat, received),
-            RouteDecision::Park => self.park(id),
-            RouteDecision::Relay(to) => self.relay(id, to),
-            RouteDecision::Elect | RouteDecision::AnswerOnly => self.answer(id, 503),
+            Err(refusal) => self.answer(id, Err(refusal)),
         }
     }
 
-    fn forward_unread(&mut self, id: u64, seat: &Arc<GroupState>, received: Received) {
-        let Received { sender, push, source, core, .. } = received;
+    fn forward_unread(&mut self, id: u64, Received { sender, push, source, core, .. }: Received) {
         let points = read(push.protocol(), push.body());
         source.on_unread(core, UnixMillis(points[0].at), self.unix_now());
         source.on_sent(core);
         self.outs.push(Out::Learned(sender.group, News::Pushed(points)));
-        self.send(Job::unread(id, seat, core, push));
+        self.on_chosen(sender.group, id, &push);
+        self.outs.push(Out::Job(sender.group, id, 0));
     }
 
-    fn merge(&mut self, id: u64, seat: &Arc<GroupState>, received: Received) {
-        let path =
-            if self.is_mirror && received.is_relayed() { Path::ThroughMirror } else { Path::Usual };
-        let Received { sender, push, source, core, .. } = received;
-        let (shared, at) = (self.ledgers.of(seat), self.moment());
-        let points = read(push.protocol(), push.body());
+    fn merge(&mut self, id: u64, seat: Arc<GroupState>, received: Received) {
+        let Received { origin, sender, push: request, source, core, .. } = received;
+        let is_relayed = matches!(origin, Origin::Relayed(_));
+        let path = if self.is_mirror && is_relayed { Path::ThroughMirror } else { Path::Usual };
+        let (shared, at) = (self.ledgers.of(&seat), self.moment());
+        let points = read(request.protocol(), request.body());
         if self.mutation == Mutation::AcknowledgeBeforeHolding && !self.leads(sender.group) {
             self.outs.push(Out::Learned(sender.group, News::Pushed(points)));
-            return self.answer(id, 204);
+            return self.answer(id, Ok(204));
         }
-        let reading = self.body_reader.read(&push, None, &shared.aliases()).ok();
+        let reading = self.body_reader.read(&request, None, &shared.aliases()).ok();
         let reading = reading.and_then(|opened| opened.reading).expect("it is well formed");
+        source.on_sent(core);
         source.on_decoded(core, &reading, at.unix_now);
         let intake = shared.ledger.lock_blocking().on_request(
-            (seat, &source),
-            &push,
+            (&seat, &source),
+            &request,
             Some(reading),
             path,
             at,
         );
-        let IntakeOutcome::Taken { outgoing, is_held, paced } = intake else {
-            self.outs.push(Out::Learned(sender.group, News::Refused(points)));
-            return self.answer(id, 503);
+        let (push, mut chosen) = (Push { seat, source, request, path }, None);
+        let encode = |request: &WriteRequest, outgoing: &Outgoing| {
+            let written = self.body_reader.write(request, None, &outgoing.content);
+            chosen.insert(written.expect("it was read")).clone()
         };
-        self.outs.push(Out::Learned(sender.group, News::Pushed(points)));
-        source.on_sent(core);
-        if let Some(received) = self.requests.received.get_mut(&id) {
-            (received.is_unrecorded, received.paced) = (is_held, paced.map(|it| (it, None)));
-        }
-        match outgoing {
-            Some(outgoing) => self.send_forwarded(id, core, seat, outgoing, is_held),
-            None => self.on_status(id, 204),
-        }
-    }
-
-    /// The answer to a request is known. One that is held is recorded, unless its source will repeat it.
-    pub fn on_status(&mut self, id: u64, status: u16) {
-        let Some(received) = self.requests.received.get(&id).cloned() else { return };
-        let Received { source, core, push, .. } = &received;
-        let seat = self.seat_of(&received.group, source);
-        let is_held = received.is_unrecorded && status < 500;
-        if is_held {
-            self.outs.push(Out::Held(received.sender.group, read(push.protocol(), push.body())));
-        }
-        let awaits_copy = is_held && self.record_held(id, *core, (&seat, source), push);
-        let paced = received
-            .paced
-            .filter(|_| status < 500)
-            .map(|it| (it.0, Some(self.now().after(PACED_MAX))));
-        self.requests
-            .received
-            .insert(id, Received { status: Some(status), awaits_copy, paced, ..received });
-        self.answer_if_done(id);
-    }
-
-    /// Answers a request that waits neither for the endpoint, nor for its copy, nor for its held samples.
-    pub fn answer_if_done(&mut self, id: u64) {
-        let Some(received @ Received { status: Some(status), awaits_copy: false, .. }) =
-            self.requests.received.get(&id)
-        else {
-            return;
-        };
-        let is_held =
-            |request| self.ledgers.of(&received.group).ledger.lock_blocking().is_held(request);
-        if received.paced.is_none_or(|(request, due)| due <= Some(self.now()) || !is_held(request))
-        {
-            received.source.on_returned(received.core, self.now());
-            self.answer(id, *status);
+        let commit = Commit::of_push(push, intake, self.journal.mode(), encode);
+        let news = if commit.is_ok() { News::Pushed(points) } else { News::Refused(points) };
+        self.outs.push(Out::Learned(sender.group, news));
+        match commit {
+            Ok(commit) => {
+                match chosen {
+                    Some(request) => self.on_chosen(sender.group, id, &request),
+                    None if commit.is_held() => self.on_held(id),
+                    None => {}
+                }
+                self.begin(id, commit, shared, core);
+            }
+            // The group has begun to move to another node. The request stays in flight.
+            Err(Refusal::NoLeader) if shared.group.lead_transfer().is_some() => self.wait(id),
+            Err(refusal) => self.finish(id, Err(refusal)),
         }
     }
 
-    pub fn answer_paced(&mut self) {
-        let paced =
-            self.requests.received.iter().filter(|(_, it)| it.paced.is_some()).map(|(id, _)| *id);
-        Vec::from_iter(paced).into_iter().for_each(|id| self.answer_if_done(id));
+    /// Tells the world that this process will deliver the samples of a request itself.
+    pub fn on_held(&mut self, id: u64) {
+        let Received { sender, push, .. } = &self.requests.received[&id];
+        self.outs.push(Out::Held(sender.group, read(push.protocol(), push.body())));
     }
 
     pub fn park(&mut self, id: u64) {
-        let Some(received) = self.requests.received.get(&id) else { return };
-        received.source.on_sent(received.core);
+        if let Some(received) = self.requests.received.get(&id) {
+            received.source.on_sent(received.core);
+            self.wait(id);
+        }
+    }
+
+    fn wait(&mut self, id: u64) {
+        let due = self.now().after(LEADER_WAIT_TIMEOUT);
+        self.requests.received.entry(id).and_modify(|it| _ = it.parked_until.get_or_insert(due));
         self.requests.parked.push(id);
     }
 
@@ -293,24 +260,33 @@ impl Node {
         for id in std::mem::take(&mut self.requests.parked) {
             let Some(received) = self.requests.received.get(&id) else { continue };
             received.source.on_returned(received.core, now);
-            if now >= received.due { self.answer(id, 503) } else { self.route(id) }
+            match received.parked_until <= Some(now) {
+                true => self.answer(id, Err(Refusal::NoLeader)),
+                false => self.route(id),
+            }
         }
         let tries = self.requests.relays.iter().map(|(serial, it)| (*serial, it.id, it.to));
         for (serial, id, to) in tries.collect::<Vec<_>>() {
             let Some(received) = self.requests.received.get(&id) else { continue };
-            if !received.group.is_leader_at(to) {
+            if !received.link.borrow().attachment.seat.is_leader_at(to) {
                 self.on_relay_failed(serial);
             }
         }
     }
 
-    pub fn answer(&mut self, id: u64, status: u16) {
-        let Some(received) = self.requests.received.remove(&id) else { return };
-        received.source.on_answered(received.core, self.now(), SenderReaction::of_status(status));
-        self.say_answer(&received, status);
+    /// Answers a request that has counted as in flight.
+    pub fn finish(&mut self, id: u64, answer: Result<u16, Refusal>) {
+        if let Some(received) = self.requests.received.get(&id) {
+            received.source.on_returned(received.core, self.now());
+            self.answer(id, answer);
+        }
     }
 
-    fn say_answer(&mut self, received: &Received, status: u16) {
+    pub fn answer(&mut self, id: u64, answer: Result<u16, Refusal>) {
+        let Some(received) = self.requests.received.remove(&id) else { return };
+        let reaction = answer.map_or(SenderReaction::Retry, SenderReaction::of_status);
+        received.source.on_answered(received.core, self.now(), reaction);
+        let status = answer.unwrap_or_else(|refusal| refusal.status().0);
         self.outs.push(match received.origin {
             Origin::Direct(who) => Out::Answer(who, status),
             Origin::Relayed(relayed) => Out::RelayAnswer(relayed, status),

@@ -1,62 +1,34 @@
-//! Requests from a node to the endpoint, as `proxy::fan_out` and `proxy::replay` send them.
+//! Carries out the steps of the program's [`Commit`], with the network and the disk of the world.
 
 use std::sync::Arc;
 
-use highlander::base::limits::COPIES_DEADLINE;
 use highlander::base::time::Millis;
-use highlander::cluster::io::cluster_sync::ClusterMode;
-use highlander::election::group_state::GroupState;
-use highlander::journal::io::summaries::has_single_source;
-use highlander::journal::record::RecordContent;
 use highlander::ledger::group_ledger::Answer;
-use highlander::ledger::io::driver::Outgoing;
 use highlander::ledger::io::registry::LedgerHandle;
+use highlander::ledger::state::pacing::PACED_MAX;
+use highlander::proxy::commit::{Commit, Copied, Step};
 use highlander::wire::remote_write::write_request::WriteRequest;
 
 use crate::cluster::endpoint::read;
 use crate::cluster::group::Group;
-use crate::cluster::journal::Waiter;
 use crate::cluster::mutation::Mutation;
-use crate::cluster::network::UNANSWERED;
 use crate::cluster::node::{Node, Out};
 use crate::outcome::{attempt_of, outcome_of};
 
+/// A commit that is under way. That of a source's request has the request's number.
 pub struct Job {
-    /// The request whose source waits for the answer.
-    received: Option<u64>,
-    seat: Arc<GroupState>,
+    commit: Commit,
+    ledger: Arc<LedgerHandle>,
     core: usize,
-    request: WriteRequest,
-    /// `None`: the request is forwarded unread.
-    outgoing: Option<Outgoing>,
-    is_recorded: bool,
-    began: Millis,
-}
-
-impl Job {
-    pub fn unread(id: u64, seat: &Arc<GroupState>, core: usize, request: WriteRequest) -> Job {
-        let (received, seat, began) = (Some(id), seat.clone(), Millis(0));
-        Job { received, seat, core, request, outgoing: None, is_recorded: false, began }
-    }
+    /// The start of the current step.
+    since: Millis,
+    /// The response, if the endpoint has no part in it or has given it.
+    status: u16,
 }
 
 impl Node {
-    pub fn send_forwarded(
-        &mut self,
-        id: u64,
-        core: usize,
-        seat: &Arc<GroupState>,
-        outgoing: Outgoing,
-        is_held: bool,
-    ) {
-        let is_recorded =
-            is_held || self.journal.copies == Some(ClusterMode::Mirror) || !has_single_source(seat);
-        let job = self.job_of(seat, core, outgoing);
-        self.send(Job { received: Some(id), is_recorded, ..job });
-    }
-
     /// Sends the samples that have waited in a ledger.
-    pub fn send_due(&mut self, shared: &LedgerHandle) {
+    pub fn send_due(&mut self, shared: &Arc<LedgerHandle>) {
         loop {
             let outgoing = shared.ledger.lock_blocking().poll_outgoing(self.moment());
             let outgoing = match outgoing {
@@ -64,81 +36,109 @@ impl Node {
                 None if shared.ledger.lock_blocking().has_due(self.now()) => continue,
                 None => return,
             };
-            let seat = self.seat_of(&shared.group, &outgoing.source);
-            let job = self.job_of(&seat, shared.home_core(self.cores), outgoing);
-            self.send(job);
+            let (number, group) = (self.number(), Group::of(&shared.group.name));
+            let written = self.body_reader.write(&outgoing.request, None, &outgoing.content);
+            let request = written.expect("it was read");
+            self.on_chosen(group, number, &request);
+            self.outs.extend(outgoing.is_late_fill().then_some(Out::LateFill(group, number)));
+            let commit =
+                Commit::of_held(shared.group.clone(), outgoing, request, self.journal.mode());
+            self.begin(number, commit, shared.clone(), shared.home_core(self.cores));
         }
     }
 
-    fn job_of(&mut self, seat: &Arc<GroupState>, core: usize, outgoing: Outgoing) -> Job {
-        let written = self.body_reader.write(&outgoing.request, None, &outgoing.content);
-        Job {
-            received: None,
-            seat: seat.clone(),
-            core,
-            request: written.expect("it was read"),
-            outgoing: Some(outgoing),
-            is_recorded: true,
-            began: self.now(),
-        }
-    }
-
-    pub fn send(&mut self, job: Job) {
-        let (number, Job { request, .. }) = (self.number(), &job);
-        let group = Group::of(&job.seat.name);
+    pub fn on_chosen(&mut self, group: Group, number: u64, request: &WriteRequest) {
         self.outs.push(Out::Chosen(group, number, read(request.protocol(), request.body())));
-        if job.outgoing.as_ref().is_some_and(Outgoing::is_late_fill) {
-            self.outs.push(Out::LateFill(group, number));
-        }
-        let content = RecordContent::sent(request, request.head());
-        if !self.record_job(&job, content, Some(Waiter::Job(number))) {
-            self.outs.push(Out::Job(group, number, 0));
+    }
+
+    pub fn begin(&mut self, number: u64, commit: Commit, ledger: Arc<LedgerHandle>, core: usize) {
+        self.advance(number, Job { commit, ledger, core, since: self.now(), status: 204 });
+    }
+
+    /// Takes a job's steps until one has to wait.
+    fn advance(&mut self, number: u64, mut job: Job) {
+        let (now, group) = (self.now(), Group::of(&job.ledger.group.name));
+        let waited = now.since(std::mem::replace(&mut job.since, now));
+        loop {
+            match job.commit.step() {
+                Step::Record(entry) if self.record(&entry, job.core, number) => break,
+                Step::Record(_) => self.on_recorded(&mut job, None),
+                Step::Send(..) => break self.outs.push(Out::Job(group, number, waited.0)),
+                Step::Report => {
+                    job.commit.report(&mut job.ledger.ledger.lock_blocking(), self.moment());
+                    if job.commit.is_held() && job.commit.is_acknowledged() {
+                        self.on_held(number);
+                    }
+                }
+                Step::Pace(request) if job.ledger.ledger.lock_blocking().is_held(request) => break,
+                Step::Pace(_) => job.commit.on_paced(),
+                Step::Answer(result) if self.requests.received.contains_key(&number) => {
+                    return self.finish(number, result.map(|()| job.status));
+                }
+                Step::Answer(_) => return self.send_due(&job.ledger),
+            }
         }
         self.requests.jobs.insert(number, job);
     }
 
-    /// Returns whether the waiter has to wait for a copy.
-    fn record_job(
-        &mut self,
-        job: &Job,
-        content: RecordContent<'_>,
-        waiter: Option<Waiter>,
-    ) -> bool {
-        let outgoing = job.outgoing.as_ref().filter(|_| job.is_recorded);
-        outgoing.is_some_and(|it| self.record(job.core, (&job.seat, &it.source), content, waiter))
-    }
-
-    /// The other node has the copy of a request, or has failed.
-    pub fn on_job_copied(&mut self, number: u64) {
-        let Job { seat, began, .. } = &self.requests.jobs[&number];
-        let waited = self.now().since(*began);
-        let is_late = waited.times(2) >= COPIES_DEADLINE && !seat.may_send(|| self.now());
-        match is_late && self.mutation != Mutation::SendLate {
-            true => self.on_returned(number, UNANSWERED),
-            false => self.outs.push(Out::Job(Group::of(&seat.name), number, waited.0)),
-        }
-    }
-
-    /// Handles the endpoint's answer, or its absence.
-    pub fn on_returned(&mut self, number: u64, answer: Answer) {
-        let Some(job) = self.requests.jobs.remove(&number) else { return };
-        let scraped_at = job.outgoing.as_ref().and_then(|it| it.scraped_at);
-        let attempt = attempt_of(outcome_of(answer), scraped_at, self.unix_now());
-        let answer = attempt.answer;
-        let status = match answer {
-            Answer::Stored => 204,
-            Answer::Rejected => 400,
-            Answer::Throttled { .. } => 429,
-            Answer::Denied | Answer::Failed { .. } => 503,
+    fn on_recorded(&self, job: &mut Job, waited: Option<Millis>) {
+        let unanswered_since = self.journal.outboxes[job.core].unanswered_since();
+        let copied = match self.mutation {
+            Mutation::SendLate => Copied { waited: waited.and(Some(Millis(0))), unanswered_since },
+            Mutation::SendWithoutCopy => {
+                Copied { waited: waited.or(Some(Millis(0))), unanswered_since: None }
+            }
+            _ => Copied { waited, unanswered_since },
         };
-        if status < 429 {
-            self.record_job(&job, RecordContent::sent(&job.request, &[]).answered(), None);
+        job.commit.on_recorded(Ok(copied), || self.now());
+    }
+
+    /// The other node has the copy of a job's record, or has failed.
+    pub fn on_job_copied(&mut self, number: u64) {
+        let mut job = self.requests.jobs.remove(&number).expect("it has waited");
+        let waited = self.now().since(job.since);
+        self.on_recorded(&mut job, Some(waited));
+        self.advance(number, job);
+    }
+
+    /// Handles the endpoint's answer, or its absence. Only the first of them counts.
+    pub fn on_returned(&mut self, number: u64, answer: Answer) {
+        let Some(job) = self.requests.jobs.get(&number) else {
+            // The request was forwarded unread.
+            return self.finish(number, Ok(status_of(answer)));
+        };
+        let Step::Send(outgoing, _) = job.commit.step() else { return };
+        let attempt = attempt_of(outcome_of(answer), outgoing.scraped_at, self.unix_now());
+        let mut job = self.requests.jobs.remove(&number).expect("it was just found");
+        job.status = status_of(attempt.answer);
+        job.commit.on_attempt(attempt, None);
+        self.advance(number, job);
+    }
+
+    /// Ends the wait of each paced request that is sent, or has waited long enough.
+    pub fn answer_paced(&mut self) {
+        let now = self.now();
+        let is_over = |job: &Job| match job.commit.step() {
+            Step::Pace(request) => {
+                now.since(job.since) >= PACED_MAX
+                    || !job.ledger.ledger.lock_blocking().is_held(request)
+            }
+            _ => false,
+        };
+        for (number, mut job) in
+            Vec::from_iter(self.requests.jobs.extract_if(.., |_, job| is_over(job)))
+        {
+            job.commit.on_paced();
+            self.advance(number, job);
         }
-        let shared = self.ledgers.of(&job.seat);
-        if let Some(outgoing) = job.outgoing {
-            shared.ledger.lock_blocking().on_attempt(outgoing, &attempt, self.moment());
-        }
-        let Some(id) = job.received else { return self.send_due(&shared) };
-        self.on_status(id, status);
+    }
+}
+
+fn status_of(answer: Answer) -> u16 {
+    match answer {
+        Answer::Stored => 204,
+        Answer::Rejected => 400,
+        Answer::Throttled { .. } => 429,
+        Answer::Denied | Answer::Failed { .. } => 503,
     }
 }

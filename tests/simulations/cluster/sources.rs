@@ -104,7 +104,7 @@ impl World {
                 let seems_well = |place: &Place| {
                     let stands = self.now < place.stopped_until;
                     place.node.as_ref().is_some_and(|it| {
-                        self.plan.name_delay.is_none() || it.member.is_ready(it.now())
+                        self.plan.name_delay.is_none() || it.gossip.member.is_ready(it.now())
                     }) && !(stands && self.now > place.stopped_at + CHECKED)
                 };
                 let all = self.places.iter().enumerate().filter(|(_, place)| seems_well(place));

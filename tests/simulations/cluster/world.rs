@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use highlander::cluster::group_status::{GroupKey, GroupLeader};
 use highlander::cluster::io::cluster_sync::ClusterMode;
+use highlander::journal::outbox::BatchError;
 use highlander::ledger::group_ledger::Answer;
 use highlander::wire::remote_write::write_request::WriteRequest;
 use highlander::wire::seal::Stamp;
@@ -45,7 +46,7 @@ pub enum ToNode {
     Beat,
     Datagram(Stamp, Vec<u8>),
     Copies(At, CopyId, Vec<u8>),
-    Copied(CopyId, Result<(), ()>),
+    Copied(CopyId, Result<(), BatchError>),
     /// Boxed, because all events are moved at the size of the largest.
     Request(Box<(Conn, Origin, Sender, WriteRequest)>),
     Close(Conn),
@@ -114,8 +115,6 @@ pub struct World {
 }
 
 const TICK_100MS: u64 = 100;
-/// The longest pause between two runs of the gossip thread.
-const GOSSIP_EVERY_MAX: u64 = 50;
 /// The cluster has one leader at the latest this long after the last fault.
 const AT_ONE: u64 = RECOVERY;
 /// A run goes on until each series is stored this far beyond the last fault.
@@ -216,7 +215,7 @@ impl World {
     /// Returns whether a group has reached its node, if the cluster has grown.
     fn is_spread(&self, group: Group) -> bool {
         let key = GroupKey::of(&group.name());
-        let first = self.nodes().max_by_key(|it| key.score(it.member.me().address));
+        let first = self.nodes().max_by_key(|it| key.score(it.gossip.member.me().address));
         self.plan.joining == 0 || first.is_some_and(|it| it.leads(group))
     }
 
@@ -360,7 +359,7 @@ impl World {
         let Some(node) = &mut self.places[place].node else { return };
         node.enter(self.now);
         let (is_gossip, is_beat) = (matches!(what, ToNode::Gossip), matches!(what, ToNode::Beat));
-        let was_moving = node.member.spreading().under_way().is_some();
+        let was_moving = node.gossip.member.spreading().under_way().is_some();
         if self.visits_all && (is_gossip || is_beat) {
             node.visit_all();
         }
@@ -368,7 +367,7 @@ impl World {
         match what {
             ToNode::Gossip => {
                 node.on_gossip();
-                let due = node.member.due().since(node.now()).0.clamp(1, GOSSIP_EVERY_MAX);
+                let due = node.gossip.pause(node.now()).0.max(1);
                 next_gossip = Some(self.now + due);
             }
             ToNode::Beat => node.on_tick_100ms(),
@@ -393,7 +392,7 @@ impl World {
             ToNode::RelayFailed(serial) => node.on_relay_failed(serial),
         }
         let has_stopped = is_gossip && node.has_stopped();
-        if node.member.spreading().under_way().is_some() {
+        if node.gossip.member.spreading().under_way().is_some() {
             self.plan.calm = self.plan.calm.max(self.now);
             if !was_moving {
                 self.disturbances.add(Cause::Other, self.now..self.now);
@@ -401,7 +400,7 @@ impl World {
         }
         if node.is_terminated {
             self.plan.calm = self.plan.calm.max(self.now);
-        } else if is_gossip && node.member.is_ready(node.now()) {
+        } else if is_gossip && node.gossip.member.is_ready(node.now()) {
             self.disturbances.end(Cause::Absent(place), self.now);
         }
         for (&group, record) in self.plan.groups.iter().zip(&mut self.records) {
@@ -500,7 +499,7 @@ impl World {
         let named: Vec<(usize, GroupLeader)> = self
             .nodes()
             .filter(|node| node.groups.all().contains_key(&name))
-            .map(|node| (node.place, node.member.leadership().leader(&name)))
+            .map(|node| (node.place, node.gossip.member.leadership().leader(&name)))
             .collect();
         let is_right = |(place, lead): &(usize, GroupLeader)| match lead {
             GroupLeader::ThisNode => leaders == [*place],

@@ -8,37 +8,35 @@ use std::sync::Arc;
 use highlander::admin::snapshot;
 use highlander::base::limits::{SETTLE_MAX, SOURCES_MAX};
 use highlander::base::time::{Millis, UnixMillis};
-use highlander::cluster::io::cluster_sync::{ClusterMode, ClusterSync};
-use highlander::cluster::member::{ClusterMember, LeaseKind, MemberEffect, MemberSettings};
+use highlander::cluster::io::cluster_sync::ClusterMode;
+use highlander::cluster::io::gossip::Gossip;
+use highlander::cluster::member::{ClusterMember, LeaseKind, MemberSettings};
 use highlander::cluster::node::Node as Identity;
 use highlander::diagnosis::senders;
-use highlander::election::agenda::{Agenda, Duty};
-use highlander::election::group_state::{GroupRegistry, GroupState};
-use highlander::election::group_view::{NodeRole, RouteDecision};
-use highlander::election::io::publish::publish;
+use highlander::election::group_state::GroupRegistry;
+use highlander::election::group_view::NodeRole;
 use highlander::election::source::Payload;
-use highlander::election::source_state::{SenderReaction, SourceState};
+use highlander::election::source_state::SenderReaction;
 use highlander::election::thread_settings::ThreadSettings;
 use highlander::incidents::finding::Finding;
 use highlander::incidents::kind::{Kind, Severity};
 use highlander::incidents::loss_list::Loss;
 use highlander::journal::io::hold_dir::HoldDir;
 use highlander::journal::io::recovery::{self, HoldDirSettings};
-use highlander::journal::io::summaries::{build_record, has_single_source};
-use highlander::journal::record::RecordContent;
-use highlander::ledger::group_ledger::Answer;
+use highlander::ledger::attempt::Attempt;
 use highlander::ledger::io::body_reader::BodyReader;
 use highlander::ledger::io::context::{LedgerContext, Moment};
 use highlander::ledger::io::driver::inherited::RecordOrigin;
-use highlander::ledger::io::driver::{IntakeOutcome, Outgoing, Path};
-use highlander::ledger::io::memory::HoldMemory;
-use highlander::ledger::io::registry::{LedgerAgenda, LedgerHandle, LedgerRegistry};
+use highlander::ledger::io::driver::{Outgoing, Path};
+use highlander::ledger::io::registry::{LedgerHandle, LedgerRegistry};
+use highlander::proxy::commit::{Commit, Copied, Entry, JournalMode, Push, Step};
 use highlander::proxy::inheriting::{InheritedBatch, inherit_at_startup};
 use highlander::proxy::labelled_body::{cut, open};
+use highlander::proxy::route::Route;
 use highlander::proxy::silence_watch::expect_silent_groups;
 use highlander::proxy::ticker::{Monitors, Ticker};
 use highlander::runtime::clock::Clock;
-use highlander::sender::claim::{Claim, Hop};
+use highlander::sender::claim::Claim;
 use highlander::sender::connection::Connection;
 use highlander::sender::facts::{Saved, Values};
 use highlander::sender::identity::IdentityConfig;
@@ -46,6 +44,7 @@ use highlander::sender::io::attachment::{
     Attachment, HeardRequest, find_source_of_metadata, withdraw_sources,
 };
 use highlander::sender::io::shared_values::Senders;
+use highlander::upstream::outcome::Outcome;
 use highlander::wire::http::head::{Head, header_room};
 use highlander::wire::remote_write::added_label::with_label;
 use highlander::wire::remote_write::announcement::{BodyKind, Intent};
@@ -56,6 +55,7 @@ use highlander::wire::remote_write::{encoding, snappy};
 use highlander::wire::seal::Stamp;
 
 use crate::cluster::node::{address, log};
+use crate::process::{self, LedgerTicks};
 use crate::queue::disk::SimDisk;
 use crate::time::SimulatedTime;
 
@@ -105,13 +105,11 @@ pub struct Node {
     pub born: u64,
     rules: Arc<IdentityConfig>,
     connections: BTreeMap<u64, (Connection, Option<Attachment>)>,
-    member: Option<ClusterMember>,
-    cluster_sync: ClusterSync,
+    /// `None` without a cluster. It spreads no groups, since no ledger is transferred here.
+    gossip: Option<Gossip>,
     ticker: Ticker,
     monitors: Monitors,
-    ledger_agenda: LedgerAgenda,
-    /// Each ledger gets every tick, whether it is due or not.
-    ticks_all: bool,
+    ledger_ticks: LedgerTicks,
     reader: BodyReader,
     journal: (SimDisk, HoldDir<SimDisk>),
     wall_time: &'static SimulatedTime,
@@ -138,20 +136,8 @@ impl Node {
             ..ThreadSettings::default()
         };
         // Only the nodes of a cluster share their secret.
-        let (shared_settings, hasher) =
-            (settings.shared(), SeriesHasher::new(if nodes > 1 { 1 } else { born }));
-        let ledgers = Arc::new(LedgerRegistry::new(LedgerContext {
-            groups: groups.clone(),
-            settings: shared_settings.clone(),
-            memory: Arc::new(HoldMemory::new(1 << 30)),
-            history: Arc::default(),
-            losses: Arc::default(),
-            values: Arc::default(),
-            searches: Default::default(),
-            hasher: hasher.clone(),
-            label_table: Arc::default(),
-            log: log(),
-        }));
+        let hasher = SeriesHasher::new(if nodes > 1 { 1 } else { born });
+        let ledgers = process::ledgers(&groups, settings, 1 << 30, hasher.clone());
         let wall_time: &SimulatedTime = Box::leak(Box::new(SimulatedTime::at(born * 1_000_000)));
         let (clock, me) =
             (Clock::new(wall_time), Identity { address: address(place, 0), generation: born });
@@ -190,38 +176,15 @@ impl Node {
                 at,
             );
         }
-        let cluster_sync = ClusterSync {
-            groups: groups.clone(),
-            mode: ClusterMode::Relay,
-            thread_settings: shared_settings.clone(),
-            ledgers: ledgers.clone(),
-            cores: Vec::new(),
-            clock,
-            log: log(),
-            counters: Arc::default(),
-            synced: Default::default(),
-            unregistered: Vec::new(),
-            leaderless_groups: Vec::new(),
-            transfers: Default::default(),
-            mirrors: Default::default(),
-        };
+        let cluster_sync = process::cluster_sync(&ledgers, ClusterMode::Relay, clock);
         if nodes == 1 {
             cluster_sync.resume_without_cluster(Millis(1));
         }
         Node {
-            member: (nodes > 1).then(|| ClusterMember::new(member, &peers, Millis(1))),
-            cluster_sync,
-            ticker: Ticker {
-                cores: Vec::new(),
-                groups: groups.clone(),
-                clock,
-                log: log(),
-                counters: Arc::default(),
-                shared_settings,
-                settings: Arc::new(settings),
-                ledgers: ledgers.clone(),
-                state_file: None,
-            },
+            gossip: (nodes > 1).then(|| {
+                Gossip::new(ClusterMember::new(member, &peers, Millis(1)), cluster_sync, true)
+            }),
+            ticker: process::ticker(&ledgers, clock),
             ledgers,
             groups,
             outs: Vec::new(),
@@ -229,8 +192,7 @@ impl Node {
             rules,
             connections: BTreeMap::new(),
             monitors: Monitors::default(),
-            ledger_agenda: LedgerAgenda::default(),
-            ticks_all: false,
+            ledger_ticks: LedgerTicks::default(),
             reader,
             journal: (journal, opened.dir),
             wall_time,
@@ -344,18 +306,19 @@ impl Node {
             now,
         };
         let is_heard = attachment.on_request(connection, heard, &self.groups, &log());
-        if attachment.judge(payload, || now) == RouteDecision::Elect {
-            publish(
-                &self.groups,
-                &log(),
-                &attachment.seat,
-                attachment.candidacy(payload),
-                Millis(0),
-            );
+        let decide = |node: &Node| {
+            let is_unread = || node.ledgers.of(&attachment.seat).is_unread();
+            Route::decide(&node.ledgers.context, attachment, payload, is_unread, || now)
+        };
+        let mut route = decide(self);
+        // Such a request waits on its connection for the next tick, which here comes at once.
+        if route == Ok(Route::Park) && attachment.source.start().may_be_restarting {
+            self.ticker.tick_100ms(&mut self.monitors, now, true, false);
+            route = decide(self);
         }
-        match attachment.judge(payload, || now) {
-            RouteDecision::Forward | RouteDecision::Hold => {
-                let merged = self.merge(attachment, &claim, block);
+        match route {
+            Ok(route @ (Route::Forward | Route::Merge)) => {
+                let merged = self.merge(attachment, &claim, block, route);
                 let reaction =
                     merged.as_ref().map_or(SenderReaction::Retry, |()| SenderReaction::Done);
                 if is_heard {
@@ -363,7 +326,7 @@ impl Node {
                 }
                 merged.map(|()| None)
             }
-            RouteDecision::Relay(_) if claim.hop == Hop::FromSource => {
+            Ok(Route::Relay(_)) => {
                 let (named, block) = match connection.leaves_labels_to_leader() {
                     true => (
                         connection.claim_of_head().expect("a head came before"),
@@ -375,7 +338,8 @@ impl Node {
                 let token = Some(Claim::relayed(group, name, weight, address, certainty));
                 Ok(Some(Request { block: block.into(), token, ..request.clone() }))
             }
-            _ => Err(Refused),
+            // The sender's retry stands in for the wait for a leader.
+            Ok(Route::Park | Route::Discard) | Err(_) => Err(Refused),
         }
     }
 
@@ -384,6 +348,7 @@ impl Node {
         Attachment { seat, source, .. }: &Attachment,
         claim: &Claim,
         block: &[u8],
+        route: Route,
     ) -> Result<(), Refused> {
         let (shared, at) = (self.ledgers.of(seat), self.moment());
         let read = |reader: &mut BodyReader, block: &[u8]| {
@@ -395,7 +360,7 @@ impl Node {
         };
         let mut message = encoding::decode(block, DECODED_BYTES_MAX).expect("it is valid");
         let (mut request, mut reading) = read(&mut self.reader, block);
-        let is_unread = shared.is_unread() && seat.view().is_promoted(source.id);
+        let is_unread = route == Route::Forward;
         let label = shared.ledger.lock_blocking().shard_label(source, (&request, &reading), at.now);
         if let Some((places, value)) = label.filter(|_| !is_unread) {
             message = with_label(V1, &message, &places, (b"replica", value.as_bytes()))
@@ -418,46 +383,55 @@ impl Node {
             Path::Usual,
             at,
         );
-        let IntakeOutcome::Taken { outgoing, is_held, .. } = intake else { return Err(Refused) };
-        if let Some(outgoing) = outgoing {
-            self.send(&shared, outgoing, is_held || !has_single_source(seat));
-        }
-        if is_held {
-            self.record(seat, source, RecordContent::held(&request, request.head()));
-        }
-        Ok(())
+        let push = Push { seat: seat.clone(), source: source.clone(), request, path: Path::Usual };
+        let commit = Commit::of_push(push, intake, self.journal_mode(), |_, it| self.encode(it));
+        self.commit(&shared, commit.map_err(|_| Refused)?)
     }
 
-    fn send(&mut self, shared: &LedgerHandle, outgoing: Outgoing, is_recorded: bool) {
-        let request =
-            self.reader.write(&outgoing.request, None, &outgoing.content).expect("it was read");
-        self.outs.push(Out::Stored(
-            encoding::decode(request.body(), DECODED_BYTES_MAX).expect("it is valid"),
-        ));
-        let seats = self.groups.seats_of(&shared.group);
-        if let Some(seat) = seats.iter().find(|it| is_recorded && outgoing.source.is_in_seat(it.id))
-        {
-            self.record(seat, &outgoing.source, RecordContent::sent(&request, request.head()));
-            self.record(seat, &outgoing.source, RecordContent::sent(&request, &[]).answered());
-        }
-        shared.ledger.lock_blocking().on_answer(outgoing, Answer::Stored, self.moment());
+    /// The nodes of a cluster lose their files.
+    fn journal_mode(&self) -> JournalMode {
+        let copies = self.gossip.is_some().then_some(ClusterMode::Relay);
+        JournalMode { has_hold_dir: copies.is_none(), copies }
     }
 
-    fn record(&mut self, seat: &Arc<GroupState>, source: &SourceState, content: RecordContent<'_>) {
+    fn encode(&mut self, outgoing: &Outgoing) -> WriteRequest {
+        self.reader.write(&outgoing.request, None, &outgoing.content).expect("it was read")
+    }
+
+    /// Takes all steps of a commit at once.
+    fn commit(&mut self, shared: &LedgerHandle, mut commit: Commit) -> Result<(), Refused> {
+        let at = self.moment();
+        loop {
+            match commit.step() {
+                Step::Record(entry) => {
+                    self.record(&entry);
+                    let waited = entry.copy_to.map(|_| Millis(0));
+                    commit.on_recorded(Ok(Copied { waited, unanswered_since: None }), || at.now);
+                }
+                Step::Send(_, request) => {
+                    let message = encoding::decode(request.body(), DECODED_BYTES_MAX);
+                    self.outs.push(Out::Stored(message.expect("it is valid")));
+                    commit.on_attempt(Attempt::of([(0, Outcome::Stored)]), None);
+                }
+                Step::Report => commit.report(&mut shared.ledger.lock_blocking(), at),
+                Step::Pace(_) => commit.on_paced(),
+                Step::Answer(result) => return result.map_err(|_| Refused),
+            }
+        }
+    }
+
+    fn record(&mut self, entry: &Entry<'_>) {
         self.wall_time.pass(1);
-        let record = build_record(seat, source, content, self.moment().unix_now);
-        if seat.next_leader().is_some() {
+        let head = entry.request.map_or(&[][..], WriteRequest::head);
+        let record = entry.record(&self.groups, head, self.moment().unix_now);
+        if entry.copy_to.is_some() {
             let mut bytes = Vec::new();
             record.put_copy(&mut bytes);
             self.outs.push(Out::Copy(bytes));
         }
-        // The nodes of a cluster lose their files.
-        if self.member.is_none() {
-            self.journal
-                .1
-                .append_all(&mut [(record, &self.groups.first_seat(seat))])
-                .remove(0)
-                .expect("there is room");
+        if entry.disk.is_some() && self.journal_mode().has_hold_dir {
+            let mut batch = [(record, &self.groups.first_seat(entry.seat))];
+            self.journal.1.append_all(&mut batch).remove(0).expect("there is room");
         }
     }
 
@@ -471,7 +445,7 @@ impl Node {
 
     pub fn on_datagram(&mut self, stamp: Stamp, payload: &[u8]) {
         let now = self.moment().now;
-        let _ = self.member.as_mut().map(|it| it.on_datagram(stamp, payload, now));
+        let _ = self.gossip.as_mut().map(|it| it.member.on_datagram(stamp, payload, now));
     }
 
     pub fn on_node_joined(&self) {
@@ -494,13 +468,8 @@ impl Node {
         }
     }
 
-    /// Has each thread visit all groups in its next round, as if there were no deadlines. A ledger's
-    /// bell stays silent, so that it can assert that such a tick has no work.
     pub fn visit_all(&mut self) {
-        self.ticks_all = true;
-        for group in self.groups.all().values() {
-            [Duty::Election, Duty::Gossip].into_iter().for_each(|it| group.bell.ring_for(it));
-        }
+        self.ledger_ticks.visit_all(&self.groups);
     }
 
     /// Runs the gossip thread, the ticker and the core once.
@@ -508,51 +477,32 @@ impl Node {
         self.world = world;
         self.wall_time.advance_to(world * 1_000_000);
         let (at, is_second) = (self.moment(), world.is_multiple_of(1000));
-        self.gossip(is_second);
+        self.gossip();
         self.ticker.tick_100ms(&mut self.monitors, at.now, true, is_second);
         self.journal.1.on_tick_100ms().expect("the disk works");
-        let mut agenda = std::mem::take(&mut self.ledger_agenda);
-        let (own, ticks_all) = (agenda.updated(&self.ledgers, |_| true), self.ticks_all);
-        let visit = if ticks_all { Agenda::visit_all } else { Agenda::visit_due };
-        visit(own, at.now, |shared: &mut Arc<LedgerHandle>| {
-            if !ticks_all && let Some(due) = shared.ledger.lock_blocking().pass_if_idle(at.now) {
-                return due;
-            }
+        let mut ticks = std::mem::take(&mut self.ledger_ticks);
+        ticks.run(&self.ledgers.clone(), at.now, |shared| {
             shared.ledger.lock_blocking().on_tick(&self.ticker.counters, at);
             loop {
                 let outgoing = shared.ledger.lock_blocking().poll_outgoing(at);
                 match outgoing {
-                    Some(outgoing) => self.send(shared, outgoing, true),
+                    Some(outgoing) => {
+                        let (request, mode) = (self.encode(&outgoing), self.journal_mode());
+                        let commit = Commit::of_held(shared.group.clone(), outgoing, request, mode);
+                        self.commit(shared, commit).expect("the storage never fails");
+                    }
                     None if shared.ledger.lock_blocking().has_due(at.now) => {}
                     None => break,
                 }
             }
             shared.run_jobs(&mut self.reader, &self.ticker.counters, at.now);
-            shared.ledger.lock_blocking().rest(at.now)
         });
-        self.ledger_agenda = agenda;
+        self.ledger_ticks = ticks;
     }
 
-    fn gossip(&mut self, is_second: bool) {
-        let (now, sync) = (self.moment().now, &mut self.cluster_sync);
-        let Some(member) = &mut self.member else { return };
-        sync.sync_groups(member, now);
-        member.on_time(now);
-        for effect in member.take_effects() {
-            if let MemberEffect::LeaderChanged(group, leader, status) = effect {
-                sync.on_leader_changed(member, &group, leader, status, now);
-            }
-        }
-        sync.update_lease_ends(member);
-        if is_second {
-            sync.release_delivered_samples(member);
-            member.announce_accepts_copies();
-            sync.update_next_leaders(member);
-        }
-        if !member.take_changes().is_empty() {
-            sync.on_members();
-        }
-        for datagram in member.take_datagrams() {
+    fn gossip(&mut self) {
+        let now = self.moment().now;
+        for datagram in self.gossip.iter_mut().flat_map(|it| it.turn(now)) {
             self.datagrams += 1;
             let stamp = Stamp {
                 process: self.born + u64::from(datagram.to.ip() == address(0, 0).ip()),
