@@ -4,8 +4,9 @@ use std::fmt::Debug;
 
 use crate::rates::Tally;
 
-/// Without `all-tests` a world runs one in so many of its seeds, for they take ten times as long unoptimised.
-pub const ONE_IN: u64 = if cfg!(feature = "all-tests") { 1 } else { 150 };
+/// Without `all-tests` a world runs one in so many of its seeds, mostly only the first. Unoptimised, one
+/// takes up to ten seconds.
+const ONE_IN: u64 = if cfg!(feature = "all-tests") { 1 } else { 2_000 };
 
 /// A simulation, as its environment variables and its command name it.
 pub struct Seeds {
@@ -130,7 +131,7 @@ impl Seeds {
     fn tell(&self, seed: u64, test: &str, what: &str) -> u64 {
         let prefix = self.prefix;
         println!(
-            "SEED={seed}: {what}\n  {prefix}_SEED={seed} cargo test --test simulations {test}"
+            "SEED={seed}: {what}\n  {prefix}_SEED={seed} cargo test --test simulations {test} -- --include-ignored"
         );
         seed
     }

@@ -116,6 +116,7 @@ fn the_ledger_outlasts_minutes_in_which_all_sources_are_silent() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn a_mirror_without_copies_catches_up_only_after_the_leader_and_no_sample_waits_for_it() {
     // Both sources are cut off for 14 minutes, and send their backlogs one sample at a time.
     let mut world = World::new(Plan::with_silence(179_903_777_300_096));
@@ -155,6 +156,7 @@ fn visiting_only_the_groups_that_are_due_changes_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn seeds_that_have_stalled_the_promoted_source_or_lost_a_sample_of_it_do_so_no_more() {
     let plans = [
         // A mirror transfers a sample that its source then repeats at the leader.

@@ -126,6 +126,7 @@ fn seeds_that_have_stalled_the_promoted_source_stall_it_no_more() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn seeds_that_have_delayed_or_dropped_a_sample_of_the_promoted_source_do_so_no_more() {
     let plans = [
         // A probe gets a 429, and the storage keeps it.

@@ -44,7 +44,7 @@ use self::rules::{Effect, Place};
 use self::servers::Simulated;
 use self::world::{MINUTE, NOW, Truth, World, time};
 use crate::dice::Dice;
-use crate::seeds::{ONE_IN, Seeds, assert_pinned};
+use crate::seeds::{Seeds, assert_pinned};
 
 const SEEDS: Seeds = Seeds { prefix: "REPAIR", module: "repair" };
 
@@ -67,11 +67,6 @@ fn has_flaw(seed: u64, checked: Result<(), String>) -> Result<bool, String> {
         }
         checked => checked.map(|()| false),
     }
-}
-
-/// Returns the count that makes so many seeds with `all-tests`, and so many without.
-fn seeds(all: u64, few: u64) -> u64 {
-    if ONE_IN == 1 { all } else { few * ONE_IN }
 }
 
 fn job_of(world: &World, dice: &mut Dice) -> Job {
@@ -260,7 +255,7 @@ fn check_refusals(report: &Report, servers: &Simulated, before: [usize; 2]) -> R
 
 #[test]
 fn repair_writes_only_what_a_sender_would_have_sent_and_closes_most_holes() {
-    let all = SEEDS.assert_all_hold(seeds(900, 40), repair);
+    let all = SEEDS.assert_all_hold(900, repair);
     let share = |is_known: bool| {
         let worlds = || all.iter().filter(move |it| it.is_known == is_known);
         let (holes, left): (usize, usize) =
@@ -284,7 +279,7 @@ fn repair_writes_only_what_a_sender_would_have_sent_and_closes_most_holes() {
 
 #[test]
 fn repair_closes_as_much_where_targets_have_their_own_cluster_label() {
-    let all = SEEDS.assert_all_hold(seeds(200, 10), repair_with_own_cluster_labels);
+    let all = SEEDS.assert_all_hold(200, repair_with_own_cluster_labels);
     let known = || all.iter().filter(|it| it.is_known);
     let (holes, left): (usize, usize) =
         (known().map(|it| it.holes).sum(), known().map(|it| it.left).sum());
@@ -294,7 +289,7 @@ fn repair_closes_as_much_where_targets_have_their_own_cluster_label() {
 
 #[test]
 fn repair_fills_what_a_storage_with_limits_accepts_and_leaves_it_no_worse() {
-    let all = SEEDS.assert_all_hold(seeds(300, 30), repair_with_limits);
+    let all = SEEDS.assert_all_hold(300, repair_with_limits);
     let known = || all.iter().filter(|it| it.is_known);
     let (holes, left): (usize, usize) =
         (known().map(|it| it.holes).sum(), known().map(|it| it.left).sum());
@@ -305,11 +300,12 @@ fn repair_fills_what_a_storage_with_limits_accepts_and_leaves_it_no_worse() {
 
 #[test]
 fn an_intermittent_series_ends_after_each_of_its_samples() {
-    let all = SEEDS.assert_all_hold(seeds(100, 10), repair_with_intermittent_series);
+    let all = SEEDS.assert_all_hold(100, repair_with_intermittent_series);
     println!("{} worlds have a flaw", all.iter().filter(|it| it.has_flaw).count());
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn seeds_that_have_failed_hold() {
     assert_pinned(&[902, 1166, 1456, 1711, 1914, 1961, 2331], |it| repair(*it));
     // A replica fails between a scrape's samples and its `up`.
@@ -339,7 +335,7 @@ fn seeds_that_have_failed_hold() {
 
 #[test]
 fn verify_finds_nothing_in_a_storage_without_holes_and_repair_writes_nothing() {
-    let all = SEEDS.assert_all_hold(seeds(300, 10), |seed| {
+    let all = SEEDS.assert_all_hold(300, |seed| {
         let dice = &mut Dice::new(seed);
         let world = World::new(dice);
         let (job, mut servers) =
@@ -383,7 +379,7 @@ fn verify_finds_nothing_in_a_storage_without_holes_and_repair_writes_nothing() {
 
 #[test]
 fn a_run_whose_first_write_does_not_show_stops_after_that_sample() {
-    let written = SEEDS.assert_all_hold(seeds(50, 5), |seed| {
+    let written = SEEDS.assert_all_hold(50, |seed| {
         let dice = &mut Dice::new(seed);
         let mut world = World::new(dice);
         world.add_holes(dice);

@@ -14,6 +14,9 @@ use crate::seeds::{Seeds, assert_pinned};
 use judge::Verdict;
 use plan::{Event, OwnValues, Plan, Way};
 
+/// Seeds without `SENDER_SEEDS`. One takes several seconds unoptimised, so `cargo test` runs only the first.
+const WORLDS: u64 = 200;
+
 const SEEDS: Seeds = Seeds { prefix: "SENDER", module: "sender" };
 
 /// Runs a plan in two orders of arrival.
@@ -34,7 +37,7 @@ fn run(plan: &Plan) -> Result<Verdict, String> {
 
 #[test]
 fn the_laws_hold_in_every_world() {
-    let results = SEEDS.assert_all_hold(SEEDS_OF_ALL_TESTS, |seed| {
+    let results = SEEDS.assert_all_hold(WORLDS, |seed| {
         let plan = Plan::of(seed);
         Ok((plan.can_be_told(), run(&plan)?))
     });
@@ -47,11 +50,13 @@ fn the_laws_hold_in_every_world() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn visiting_only_the_groups_that_are_due_changes_nothing() {
-    SEEDS.assert_all_hold(SEEDS_OF_ALL_TESTS / 6, |seed| compare_visits(&Plan::of(seed)));
+    SEEDS.assert_all_hold(WORLDS / 6, |seed| compare_visits(&Plan::of(seed)));
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn an_idle_follower_takes_the_leaders_records_at_their_time() {
     assert_pinned(&[179_916_354_500_302, 179_916_354_500_760].map(Plan::of), compare_visits);
 }
@@ -68,10 +73,6 @@ fn compare_visits(plan: &Plan) -> Result<(), String> {
     Err(format!("a deadline or a ring is missing\n  all visited: {all}\n  only the due: {due}"))
 }
 
-/// `cargo test` runs three dozen.
-const SEEDS_OF_ALL_TESTS: u64 =
-    if cfg!(feature = "all-tests") { 200 } else { 36 * crate::seeds::ONE_IN };
-
 /// Asserts that the laws hold in some orders of a world that can be told.
 fn assert_right(plan: Plan) {
     assert!(plan.can_be_told());
@@ -82,11 +83,13 @@ fn assert_right(plan: Plan) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn a_standby_that_is_behind_is_not_promoted_for_the_pods_that_it_still_has() {
-    SEEDS.assert_all_hold(SEEDS_OF_ALL_TESTS / 3, |seed| run(&Plan::with_lagging_standby(seed)));
+    SEEDS.assert_all_hold(WORLDS / 3, |seed| run(&Plan::with_lagging_standby(seed)));
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn seeds_that_have_broken_a_law_keep_it() {
     let seeds = [
         // The first distance after a restart passes for a shard's interval.
@@ -134,12 +137,14 @@ fn seeds_that_have_broken_a_law_keep_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn a_server_that_was_cut_off_while_all_nodes_were_replaced_keeps_its_place() {
     let run_seed = |seed| run(&Plan::with_nodes_replaced_in_an_outage(seed));
-    SEEDS.assert_all_hold(SEEDS_OF_ALL_TESTS / 12, run_seed);
+    SEEDS.assert_all_hold(WORLDS / 12, run_seed);
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn a_database_that_outgrows_its_cluster_leaves_the_group_as_it_is() {
     let (own_cluster, events) = (OwnValues::Targets(3), vec![(150, Event::DatabaseGrows)]);
     assert_right(Plan {
@@ -152,6 +157,7 @@ fn a_database_that_outgrows_its_cluster_leaves_the_group_as_it_is() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn a_pair_that_writes_through_two_relays_is_one_pair() {
     [Way::TwoRelays, Way::BalancedRelays]
         .into_iter()
@@ -159,6 +165,7 @@ fn a_pair_that_writes_through_two_relays_is_one_pair() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn a_standbys_metadata_keeps_no_dead_replica_alive() {
     // Metadata comes once a minute.
     for (second, order) in (0..4).map(|it| (150, 2 * it)) {
@@ -167,6 +174,7 @@ fn a_standbys_metadata_keeps_no_dead_replica_alive() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn a_reshard_that_reaches_the_replicas_in_turn_leaves_the_first_shards_results_in_their_series() {
     for seed in 0..4 {
         let events = vec![(60, Event::Reshard { shards: 3 })];
@@ -175,6 +183,7 @@ fn a_reshard_that_reaches_the_replicas_in_turn_leaves_the_first_shards_results_i
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn a_dead_shard_is_missed_on_any_node_and_its_gap_is_listed() {
     for (nodes, shard) in [(2, 1), (1, 0)] {
         let events = vec![(60, Event::ShardDies { shard, returns_after: Some(250) })];
@@ -183,6 +192,7 @@ fn a_dead_shard_is_missed_on_any_node_and_its_gap_is_listed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn pods_of_a_rollout_do_not_return_from_the_journal() {
     for second in [100, 110, 120] {
         let events = vec![(60, Event::Rollout), (second, Event::NodeRestarts)];
