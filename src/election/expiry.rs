@@ -119,10 +119,10 @@ impl Presence {
 pub struct PauseHistory {
     first_heard: Millis,
     last_heard: Millis,
-    /// The time of its retries, in which it has shown no pause of its own.
+    /// The time of its retries and with other leaders, in which it has shown no pause of its own.
     refused_for: Millis,
-    /// An earlier leader or process has learned the rhythm.
-    is_resumed: bool,
+    /// The rhythm in the seat's roster, which an earlier leader or process may have learned.
+    resumed: Option<Rhythm>,
     /// Pauses of the current and the previous observation window.
     pauses: DurationHistogram,
     /// Pauses of the current observation window only.
@@ -209,9 +209,9 @@ impl PauseHistory {
         PauseHistory { first_heard: now, last_heard: now, span_start: now, ..Default::default() }
     }
 
-    /// Continues from the rhythm that another leader or process has learned, unless this one has too.
-    pub fn resume(&mut self, Rhythm { pause_ms, closes_after_ms }: Rhythm) {
-        if !std::mem::replace(&mut self.is_resumed, true) {
+    /// Continues from the rhythm that another leader or process has learned.
+    pub fn resume(&mut self, rhythm @ Rhythm { pause_ms, closes_after_ms }: Rhythm) {
+        if self.resumed.replace(rhythm).is_none() {
             self.pauses.add_usual(Millis(pause_ms).min(SCRAPE_INTERVAL_MAX));
             let habit = &mut self.connections.usual_close_after;
             *habit = habit.or(closes_after_ms.map(Millis));
@@ -229,8 +229,9 @@ impl PauseHistory {
     /// Records a source's activity; call this within 100 ms of a change. Returns `presence` corrected for a
     /// source that closes its connections although it is healthy.
     pub fn on_presence(&mut self, now: Millis, presence: Presence) -> Presence {
-        match presence.refused {
-            // The pauses between retries say nothing about the scrape interval.
+        match presence.refused || presence.grace_period > Millis(0) {
+            // The pauses between retries say nothing about the scrape interval, nor does the time
+            // in which the source has pushed to another leader.
             true => self.skip(presence.last_heard),
             false => self.observe(now, presence.last_heard),
         }
@@ -306,7 +307,7 @@ impl PauseHistory {
             return None;
         }
         if presence.grace_period > Millis(0) {
-            let inherited = self.is_resumed.then(|| self.pause_based_timeout(expiry));
+            let inherited = self.resumed.map(|it| it.timeout(expiry));
             return Some(presence.grace_period.max(inherited.unwrap_or_default()));
         }
         let is_there = presence.connected || presence.path == Path::Interrupted;
@@ -328,7 +329,7 @@ impl PauseHistory {
 
     fn timeout_while_connected(&self, expiry: &Expiry) -> Millis {
         let pause_based_timeout = self.pause_based_timeout(expiry);
-        match self.is_resumed || self.learned_rhythm(expiry).is_some() {
+        match self.resumed.is_some() || self.learned_rhythm(expiry).is_some() {
             true => pause_based_timeout,
             false => expiry.expiry_max.max(pause_based_timeout),
         }
@@ -441,6 +442,17 @@ mod tests {
             });
             assert_eq!(lost, Some(expected));
         }
+    }
+
+    #[test]
+    fn the_time_with_another_leader_is_no_pause() {
+        let mut pauses = PauseHistory::new(Millis(0));
+        hear(&mut pauses, 0, 120_000, 3_000);
+        let expected =
+            Presence { last_heard: Millis(200_000), grace_period: Millis(10_000), ..OPEN };
+        pauses.on_presence(Millis(200_000), expected);
+        hear(&mut pauses, 201_000, 6_000, 3_000);
+        assert_eq!(pauses.lost_after(&OPEN, &EXPIRY), Some(Millis(6_000)));
     }
 
     #[test]
