@@ -59,14 +59,14 @@ impl Absences {
         }
     }
 
-    /// Takes in an entry, unless a later one is known. At the limit, the oldest entry gives way.
+    /// Takes in an entry, unless a later one is known or there is no room.
     pub fn on_entry(&mut self, key: (GroupLabels, Absent), entry: Entry) {
-        if self.0.get(&key).is_none_or(|known| known.noted_at < entry.noted_at) {
+        let is_news = match self.0.get(&key) {
+            Some(known) => known.noted_at < entry.noted_at,
+            None => self.0.len() < ENTRIES_MAX,
+        };
+        if is_news {
             self.0.insert(key, entry);
-        }
-        if self.0.len() > ENTRIES_MAX {
-            let oldest = self.0.iter().min_by_key(|it| it.1.noted_at).map(|it| it.0.clone());
-            self.0.retain(|key, _| Some(key) != oldest.as_ref());
         }
     }
 
@@ -75,7 +75,10 @@ impl Absences {
     }
 
     pub fn expire(&mut self, now: UnixMillis) {
-        self.0.retain(|_, it| it.noted_at > now.before(STANDBY_REMEMBERED).0);
+        // At the limit, the entries that no leader renews give way.
+        let age_max =
+            if self.0.len() < ENTRIES_MAX { STANDBY_REMEMBERED } else { RENEWED_EVERY.times(2) };
+        self.0.retain(|_, it| it.noted_at > now.before(age_max).0);
     }
 }
 
@@ -119,5 +122,9 @@ mod tests {
         let mut all = Absences::default();
         (0..=ENTRIES_MAX).for_each(|it| all.note(key(it), &since(7), UnixMillis(9)));
         assert_eq!(all.entries().count(), ENTRIES_MAX);
+        let later = UnixMillis(9).after(RENEWED_EVERY);
+        all.note(key(0), &since(7), later);
+        all.expire(later.after(RENEWED_EVERY));
+        assert_eq!(all.entries().count(), 1);
     }
 }
