@@ -184,7 +184,8 @@ impl Ticker {
             monitor.update(group, &self.settings, now);
             if is_tick {
                 monitor.publish_silence_limits(group, &self.settings.expiry);
-                if may_elect {
+                // A stop closes the sources' connections, and the next process must not miss them for that.
+                if may_elect && self.cores.iter().all(|it| it.stops_at().is_none()) {
                     monitor.update_roster(group, &self.ledgers.context, at);
                 }
             }
