@@ -175,15 +175,18 @@ fn replicas_down(seat: &Seat, time: Time) -> Vec<Finding> {
             continue;
         }
         let mut found = down(name, last_heard);
-        if let Some(promoted) = seat.promoted_source().filter(|it| *it.name != *name) {
-            let left = promoted.name.escape_debug();
-            found.text += &format!(". Only '{left}' is left, so there is no standby");
-            if alone_since <= time.unix_now.before(SOURCE_MISSED_AFTER) {
-                found.severity = Severity::Wrong;
-                found.remedy += " If you removed it on purpose, run:";
-                let retire = ctl_command("retire", &seat.name);
-                found.command = Some(format!("{retire} --source {}", shell_word(name)));
-            }
+        let left = seat.promoted_source().filter(|it| *it.name != *name);
+        found.text.extend(left.map(|it| {
+            format!(". Only '{}' is left, so there is no standby", it.name.escape_debug())
+        }));
+        // The end of the last replica resolves nothing, and its own fault takes a while.
+        let others = seat.roster.missing().filter(|it| it.0 != name).map(|it| it.1);
+        let alone_until = left.map(|_| time.unix_now).or(others.max());
+        if alone_until >= Some(alone_since.after(SOURCE_MISSED_AFTER)) {
+            found.severity = Severity::Wrong;
+            found.remedy += " If you removed it on purpose, run:";
+            let retire = ctl_command("retire", &seat.name);
+            found.command = Some(format!("{retire} --source {}", shell_word(name)));
         }
         all.push(found);
     }

@@ -411,6 +411,11 @@ const SITUATIONS: &[Situation] = &[
     ("a standby restarts", |it| it.lose_standby(NOW - 29), WELL, &["replica 'b'"]),
     ("a standby is gone and forgotten", |it| it.lose_standby(NOW - 30),
         "replica 'b' in group 'g' is down", &["has sent nothing since 565. Only 'a' is left", "ctl retire --group g --source b --admin"]),
+    ("the last replica has just followed its standby", |it| {
+        let last_heard = [("a".into(), unix(NOW - 6).0), ("b".into(), unix(NOW - 105).0)].into();
+        it.seat().roster = Arc::new(Roster { absence: Some(Absence { since: unix(NOW - 100).0, last_heard }), ..Roster::default() });
+        (it.seat().promoted, it.seat().sources) = (None, Vec::new());
+    }, "replica 'b' in group 'g' is down", &["!is left"]),
     ("a standby has just returned", |it| { it.lose_standby(NOW - 40); it.seat().sources = healthy(NOW).seat().sources.clone() },
         WELL, &["!incident"]),
     ("all replicas are silent", |it| {
