@@ -27,6 +27,7 @@ use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::Skipped;
 use crate::ledger::reports::silent_seats::SilentSeat;
 use crate::queue::io::handle::SkipScope;
+use crate::sender::absences::Absent;
 use crate::wire::http::head::query_pairs;
 use crate::wire::http::page::{Page, PageStatus};
 
@@ -529,6 +530,9 @@ fn retire_source(arguments: &ActionArguments<'_>, state: &AdminState, who: &str)
         return refuse(PageStatus::Conflict, why);
     }
     seat.update_roster(|roster| roster.retiring(|it, _| it == name));
+    // A stop may come before the next tick.
+    let (values, key) = (&state.ledgers.context.values, (seat.name.labels(), Absent::Standbys));
+    values.all.lock_blocking().absences.note(key, &seat.roster(), state.clock.unix_now());
     log_action(state, who, &format!("source '{name}' retired"), &seat.name);
     Ok((PageStatus::Ok, format!("replica '{name}' is retired. It will count again if it pushes")))
 }

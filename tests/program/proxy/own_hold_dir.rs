@@ -276,7 +276,7 @@ fn a_senders_group_survives_a_restart() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "waits long")]
-fn a_replica_that_ends_during_a_restart_is_missed_after_each_restart() {
+fn a_replica_that_ends_during_a_restart_is_missed_after_each_restart_until_it_is_retired() {
     let (host, endpoint) = (Host::new(), Endpoint::storage());
     let push = |name: &str| {
         Client::connect(host.listen).ask(&labelled(name, &[("up", "eu")], now_ms()));
@@ -297,4 +297,10 @@ fn a_replica_that_ends_during_a_restart_is_missed_after_each_restart() {
             host.status().contains("replica 'b' has sent nothing")
         });
     }
+    let retire =
+        b"POST /-/retire?source=b HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n";
+    assert_eq!(Client::connect(host.admin).ask(retire).status, 200);
+    stop(program);
+    let saved = fs::read_to_string(host.directories()[0].join("groups.json")).expect("it stays");
+    assert!(!saved.contains("last_heard"), "{saved}");
 }
