@@ -194,11 +194,11 @@ impl ConnectionHabit {
 
     /// Returns whether the connection seems to have hit an idle timeout: it closed after a long
     /// silence, and no earlier connection survived much longer. A short timeout is a habit that shows
-    /// only once the source has come back, so it is assumed beyond the longest pause so far.
+    /// only once the source has come back, so it is assumed far beyond the longest pause so far.
     fn was_idle(&self, longest_pause: Millis) -> bool {
         let longest_survived_idle =
             Millis(self.longest_survived_idle.0 - self.longest_survived_idle.0 / 16);
-        let idle_min = longest_pause.clamp(SHORT_IDLE_TIMEOUT_MIN, SENDER_IDLE_MIN);
+        let idle_min = longest_pause.times(2).clamp(SHORT_IDLE_TIMEOUT_MIN, SENDER_IDLE_MIN);
         self.closed_after.is_some_and(|end| end >= longest_survived_idle.max(idle_min))
     }
 }

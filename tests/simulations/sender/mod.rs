@@ -92,6 +92,8 @@ fn a_standby_that_is_behind_is_not_promoted_for_the_pods_that_it_still_has() {
 #[cfg_attr(not(feature = "all-tests"), ignore = "slow unoptimised")]
 fn seeds_that_have_broken_a_law_keep_it() {
     let seeds = [
+        // A server that ends just before its next push seems to have closed an idle connection.
+        91_000_170,
         // The first distance after a restart passes for a shard's interval.
         60_409, 60_718,
         // A new leader misses the default group, which had only guessed requests.
