@@ -81,7 +81,7 @@ fn counters(state: &AdminState, out: &mut Exposition) {
         let all = state.all_counters().map(|counters| counters.request_durations(*outcome));
         histogram(&mut family, ("outcome", outcome.name()), all);
     }
-    let help = "From the begin of a request to the head of the endpoint's answer, if one came.";
+    let help = "From the start of a request to the head of the endpoint's answer, if one came.";
     let mut family =
         out.family("highlander_endpoint_duration_seconds", MetricKind::Histogram, help);
     for endpoint in &state.upstreams.load().endpoints {
