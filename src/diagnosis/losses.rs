@@ -100,9 +100,10 @@ pub(super) fn finding(listed: &ListedLoss, snapshot: &Snapshot) -> Option<Findin
 /// Returns false for samples that no storage takes or no sender keeps, and while the sources may still
 /// deliver them.
 pub fn is_repairable(ListedLoss { loss, is_of_agents, .. }: &ListedLoss) -> bool {
-    // The entry that retires a group has no length.
-    let is_empty = loss.cause == LossCause::Silence && loss.from == loss.to;
-    loss.noted.is_some() && loss.cause != LossCause::Invalid && !is_of_agents && !is_empty
+    loss.noted.is_some()
+        && loss.cause != LossCause::Invalid
+        && !is_of_agents
+        && loss.dismissal.is_none()
 }
 
 /// Returns the problem behind a loss, if that has a finding of its own.
