@@ -28,7 +28,7 @@ use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::{GroupState, LeadTransfer};
 use crate::election::group_view::{Epoch, Peer};
 use crate::election::mirror_state::MirrorReach;
-use crate::election::source::{GroupId, SourceId};
+use crate::election::source::{Certainty, GroupId, SourceId};
 use crate::election::source_state::SourceState;
 use crate::incidents::assumptions::Ground;
 use crate::incidents::loss_list::Loss;
@@ -687,6 +687,11 @@ impl LedgerDriver {
     /// Checks a request for unconfigured replica labels, and for series that the promoted source
     /// lacks.
     fn watch_labels(&mut self, source: SourceId, reading: &Reading, now: Millis) {
+        // A guessed source has only some series of a server, often with a label of their own.
+        if self.ranking.find(source).is_some_and(|it| it.1.certainty() == Some(Certainty::Guessed))
+        {
+            return;
+        }
         let sends = |source, series| self.ledger.sends(source, series);
         let weight = |source| self.ranking.find(source).map(|(_, it)| it.heard().weight);
         let differ_in_weight = &|[one, other]: [SourceId; 2]| weight(one) != weight(other);

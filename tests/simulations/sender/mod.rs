@@ -111,6 +111,8 @@ fn seeds_that_have_broken_a_law_keep_it() {
         // A follower that relays unread first sees a new shard without its `up`.
         801_518, // A restart comes before the status has named its doubt.
         801_432,
+        // After a restart, a guessed source with a target's value passes for a recorded one's replica.
+        92_000_025,
     ];
     assert_pinned(&seeds.map(Plan::of), run);
     // A replica has been refused since its start, and its first own pause passes for its death.
