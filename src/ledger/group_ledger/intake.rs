@@ -580,8 +580,10 @@ impl GroupLedger {
         let own = old_interval.map(PackedInterval::of).or(own);
         let interval = own.map_or(interval, |it| it.min(interval));
         self.held[link].interval = series.estimator.if_confirmed(interval);
-        self.held[link].is_backfill =
-            is_older && !is_retry && self.has_round_to_itself(index, stamp);
+        self.held[link].is_backfill = is_older
+            && !is_retry
+            && !self.is_of_known_scrape(link)
+            && self.has_round_to_itself(index, stamp);
         let series = &mut self.table[index];
         let twin = self.held.find_duplicate(series.held, stamp);
         match twin.map(|twin| (twin, self.held[twin])) {
@@ -618,6 +620,15 @@ impl GroupLedger {
             }
         }
         is_older
+    }
+
+    /// Returns whether the promoted source's sample is from a recent scrape of its own, and so no
+    /// backfill. A stalled node or balancer may pass a request on after its sender has retried it.
+    fn is_of_known_scrape(&self, link: Link) -> bool {
+        let (HeldSample { scope, time, .. }, source) =
+            (self.held[link], self.held[link.request].source);
+        let mut logs = self.targets.ups(scope).filter_map(|up| up.log(source));
+        self.sources.is_promoted(source) && logs.any(|it| it.scrape_at(time).is_some())
     }
 
     /// Returns whether no other source's sample can have been stored in this sample's round.
