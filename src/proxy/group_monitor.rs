@@ -291,7 +291,11 @@ impl GroupMonitor {
             source.set_usual_pause(pauses.usual());
             let silence_max = pauses.lost_after(&connected, expiry).unwrap_or(expiry.expiry_max);
             let silence_max = silence_max.max(RESTART_PROMOTION_GRACE);
-            source.set_failover_timeout(source.reconnect_grace_period(silence_max, expiry.expiry));
+            // vmagent backs off for up to a minute, whatever its interval is.
+            source.set_failover_timeout(match source.is_agent() && source.presence().refused {
+                true => silence_max.max(expiry.longest()),
+                false => source.reconnect_grace_period(silence_max, expiry.expiry),
+            });
             let presence = pauses.adjust_for_connection_habit(source.presence());
             source.set_lost_after(pauses.lost_after(&hasten_if_foreign(presence, group), expiry));
         }

@@ -299,7 +299,7 @@ mod tests {
 
     use super::*;
     use crate::election::source::{GroupName, SourceName, Weight};
-    use crate::election::source_state::SourceState;
+    use crate::election::source_state::{SenderReaction, SourceState};
     use crate::runtime::log::{Format, Level};
 
     fn ticker() -> Ticker {
@@ -340,6 +340,22 @@ mod tests {
             ticker.elect(&group, &monitor, now.after(hour), true);
             assert!(group.view().promoted.is_none());
         }
+    }
+
+    #[test]
+    fn the_next_process_waits_for_an_agent_that_backs_off() {
+        let (ticker, mut monitor) = (ticker(), GroupMonitor::default());
+        let (group, source) = attach_source(&ticker);
+        source.set_agent(true);
+        source.set_interval(Millis(15_000));
+        source.on_heard(0, Millis(1_000));
+        let timeouts = [SenderReaction::Done, SenderReaction::Retry].map(|reaction| {
+            source.on_answered(0, Millis(1_000), reaction);
+            monitor.update(&group, &ticker.settings, Millis(1_000));
+            monitor.publish_silence_limits(&group, &ticker.settings.expiry);
+            source.failover_timeout()
+        });
+        assert_eq!(timeouts, [Millis(35_000), Millis(90_000)]);
     }
 
     #[test]
