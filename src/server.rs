@@ -57,7 +57,6 @@ use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::Counters;
 use crate::runtime::process::memory_limit;
-use crate::upstream::known_sources::KnownSources;
 use crate::wire::remote_write::series::SeriesHasher;
 
 use cluster_setup::{ClusterSetup, cluster_setup};
@@ -153,6 +152,7 @@ pub fn start_with(
         history: Arc::default(),
         losses: Arc::default(),
         values: Arc::default(),
+        known_sources: Arc::default(),
         searches: Searches::default(),
         hasher: hasher(cluster.as_ref()),
         label_table: Arc::default(),
@@ -167,9 +167,7 @@ pub fn start_with(
     let opened = queues::open(registry.with_settings(), &outage_queues, &config, &log)?;
     let handles = opened.iter().map(queues::OpenedQueue::handle).collect();
     let settings = Arc::new(registry.core_settings(&config, &shared, handles));
-    let known_sources = Arc::new(KnownSources::default());
     let worker_settings = WorkerSettings {
-        known_sources: known_sources.clone(),
         headroom: endpoint_registry::headroom(&settings),
         ledgers: ledgers.clone(),
         cores,
@@ -232,7 +230,6 @@ pub fn start_with(
     let began = clock.unix_now().before(clock.now());
     let admin_state = Arc::new(AdminState {
         groups,
-        known_sources,
         cores: workers.iter().map(|worker| worker.handle.clone()).collect(),
         counters: counters.into(),
         sender_counters: (0..ENDPOINTS_EVER_MAX).map(|_| OnceLock::new()).collect(),

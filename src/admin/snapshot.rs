@@ -189,7 +189,8 @@ fn listed(state: &AdminState, loss: Loss) -> ListedLoss {
 
 fn storage(state: &AdminState, endpoint: &Endpoint, now: Millis) -> Storage {
     let (losses, upstreams) = (&state.ledgers.context.losses, state.upstreams.load());
-    let given_up_at = |source| losses.last_given_up(&state.known_sources.group_of(source)?);
+    let given_up_at =
+        |source| losses.last_given_up(&state.ledgers.context.known_sources.group_of(source)?);
     let mut waiting = endpoint.history.waiting.by_source(given_up_at, now);
     if let Some(it) = upstreams.queues.iter().find(|it| it.endpoint == endpoint.name) {
         waiting.extend(it.queue.depth().waiting().iter().cloned());
@@ -199,7 +200,7 @@ fn storage(state: &AdminState, endpoint: &Endpoint, now: Millis) -> Storage {
         (class.name(), counts.sum())
     };
     let waiting = waiting.into_iter().map(|waiting| {
-        let names = state.known_sources.find(waiting.source).map(|known| {
+        let names = state.ledgers.context.known_sources.find(waiting.source).map(|known| {
             let (tenant, group) = (known.names.tenant.clone(), known.names.group.clone());
             (GroupName { tenant, group }, known.names.source.clone())
         });

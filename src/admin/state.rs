@@ -27,14 +27,11 @@ use crate::runtime::copy_on_write::CopyOnWrite;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
 use crate::upstream::endpoint::Endpoint;
-use crate::upstream::known_sources::KnownSources;
 use crate::wire::http::tenant::TenantHeaders;
 
 /// The shared state that the admin listener reads for status, metrics and operator actions.
 pub struct AdminState {
     pub groups: Arc<GroupRegistry>,
-    /// Each source's name and newest credentials, by source key.
-    pub known_sources: Arc<KnownSources>,
     pub cores: Vec<Arc<CoreHandle>>,
     /// Counters of all threads but the cores and the senders of queues.
     pub counters: Vec<Arc<Counters>>,

@@ -15,7 +15,7 @@ use crate::ledger::io::driver::inherited::{Inherited, RecordOrigin};
 use crate::ledger::io::driver::transfer::TransferInProgress;
 use crate::ledger::io::registry::{LedgerHandle, LedgerRegistry};
 use crate::ledger::state::sources::Slot;
-use crate::proxy::source_resolver::source_key;
+use crate::proxy::source_resolver::{source_key, source_names};
 use crate::runtime::planted_panic::panic_if_planted;
 use crate::wire::http::credentials::Credentials;
 use crate::wire::http::reply::Refusal;
@@ -67,7 +67,7 @@ impl<'b> InheritedBatch<'b> {
         reader: &mut BodyReader,
         at: Moment,
     ) -> Result<Option<(Arc<LedgerHandle>, ReadRecord<'b>)>, Refusal> {
-        let LedgerContext { groups, memory, .. } = &*self.ledgers.context;
+        let context @ LedgerContext { groups, memory, .. } = &*self.ledgers.context;
         for record in &mut self.records {
             let known = take_in(groups, &record.source, at.unix_now, at.now);
             let (seat, source) = known.map_err(|_| Refusal::TooManySources)?;
@@ -85,7 +85,8 @@ impl<'b> InheritedBatch<'b> {
                 (_, Some(Inherited::Held(_))) if !self.has_room => {}
                 (_, inherited) => {
                     let shared = self.ledgers.of(&seat);
-                    let request = inherited.map(|it| read(&shared, reader, (&seat, &source), it));
+                    let request =
+                        inherited.map(|it| read(context, &shared, reader, (&seat, &source), it));
                     return Ok(Some((shared, ReadRecord { record, seat, source, request })));
                 }
             }
@@ -130,13 +131,14 @@ pub fn inherit_at_startup(
 ) {
     panic_if_planted("inherit");
     let shared = ledgers.of(seated.0);
-    let (inherited, reading) = read(&shared, reader, seated, inherited);
+    let (inherited, reading) = read(&ledgers.context, &shared, reader, seated, inherited);
     let record = (&inherited, origin);
     shared.ledger.lock_blocking().on_inherited(seated.1, record, reading, at);
 }
 
 /// Tags a record's request with its source's key, and decodes its samples.
 fn read(
+    context: &LedgerContext,
     ledger: &LedgerHandle,
     reader: &mut BodyReader,
     (seat, source): Seated<'_>,
@@ -144,6 +146,7 @@ fn read(
 ) -> (Inherited, Option<Reading>) {
     let keyed = |request: WriteRequest| {
         let key = source_key(seat, &source.name, request.head(), &Credentials::of(request.head()));
+        context.known_sources.on_recorded(key, || source_names(seat, &source.name));
         request.with_source(key)
     };
     let inherited = match inherited {

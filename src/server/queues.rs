@@ -202,7 +202,7 @@ impl OpenedQueue {
         let setup = SenderSetup {
             endpoint: endpoint.clone(),
             send: setting.send_settings(out_of_order),
-            sources: admin_state.known_sources.clone(),
+            sources: admin_state.ledgers.context.known_sources.clone(),
             losses: admin_state.ledgers.context.losses.clone(),
             decoded_bytes_max: config.settings.max_decoded,
             seed: random_seed(),

@@ -150,6 +150,13 @@ impl KnownSources {
         });
     }
 
+    /// Learns the names of a source from another process's record, whose credentials may be old.
+    pub fn on_recorded(&self, key: SourceKey, names: impl FnOnce() -> SourceNames) {
+        if self.find(key).is_none() {
+            self.on_request(key, Credentials::default(), Millis(0), names);
+        }
+    }
+
     /// Remembers credentials that have expired, so that a backlog does not cost a 401 for each request.
     pub fn set_expired(&self, key: SourceKey, expired: Option<&Credentials>) {
         let changed = |known: &Arc<KnownSource>| match known.key == key {
@@ -166,7 +173,7 @@ impl KnownSources {
         self.bucket(key).load().iter().find(|known| known.key == key).cloned()
     }
 
-    /// Returns a source's name, or its key if it has sent nothing since startup.
+    /// Returns a source's name, or its key if only a queue has requests of it.
     pub fn source_name(&self, key: SourceKey) -> String {
         self.find(key).map_or_else(|| key.to_string(), |known| known.names.source.clone())
     }
@@ -187,6 +194,18 @@ mod tests {
 
     fn token(text: &str) -> Credentials {
         Credentials::of(format!("Authorization: Bearer {text}\r\n").as_bytes())
+    }
+
+    #[test]
+    fn a_record_names_its_source_and_leaves_the_newest_token() {
+        let (known, key) = (KnownSources::default(), SourceKey(7));
+        let names = || SourceNames { source: "a".into(), ..SourceNames::default() };
+        known.on_recorded(key, names);
+        assert_eq!(known.source_name(key), "a");
+        known.on_request(key, token("new"), Millis(5_000), names);
+        known.on_recorded(key, names);
+        let found = known.find(key).expect("it is known");
+        assert!(found.successor_of(&token("old"), Millis(6_000)) == Some(&token("new")));
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub fn ledgers(
         history: Arc::default(),
         losses: Arc::default(),
         values: Arc::default(),
+        known_sources: Arc::default(),
         searches: Default::default(),
         hasher,
         label_table: Arc::default(),

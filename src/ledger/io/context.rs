@@ -13,6 +13,7 @@ use crate::ledger::io::memory::HoldMemory;
 use crate::ledger::io::searches::Searches;
 use crate::runtime::log::Log;
 use crate::sender::io::shared_values::SharedValues;
+use crate::upstream::known_sources::KnownSources;
 use crate::wire::remote_write::series::SeriesHasher;
 
 /// The settings, memory budget, caches and reports that all ledgers of a process share.
@@ -24,6 +25,8 @@ pub struct LedgerContext {
     pub losses: Arc<LossList>,
     /// The evidence on which label values name a sender.
     pub values: Arc<SharedValues>,
+    /// Each source's name and newest credentials.
+    pub known_sources: Arc<KnownSources>,
     /// Operators' running searches for a series.
     pub searches: Searches,
     pub hasher: SeriesHasher,
@@ -71,6 +74,7 @@ mod tests {
                 history: Arc::default(),
                 losses: Arc::default(),
                 values: Arc::default(),
+                known_sources: Arc::default(),
                 searches: Searches::default(),
                 hasher: SeriesHasher::new(1),
                 label_table: Arc::default(),
