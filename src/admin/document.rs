@@ -29,6 +29,7 @@ pub struct Status {
     pub samples: Samples,
     pub filled: Filled,
     pub trial: bool,
+    pub counts: Counts,
     pub groups: Vec<Group>,
     pub losses: Vec<Loss>,
     pub handovers: Vec<Handover>,
@@ -47,6 +48,20 @@ pub struct Zone {
     pub name: String,
     /// The time by which it is ahead of UTC.
     pub offset: i64,
+}
+
+/// The numbers of groups and losses, including those that the URL's query leaves out.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counts {
+    pub groups: usize,
+    /// The groups that the query's `filter` finds.
+    pub matching_groups: usize,
+    pub faulty_groups: usize,
+    pub pinned_groups: usize,
+    pub losses: usize,
+    /// Leaves out the losses without an end, which can't be acknowledged yet.
+    pub unacknowledged_losses: usize,
 }
 
 /// A verdict, or a badge of a group.
@@ -146,6 +161,8 @@ pub struct Group {
     pub series: Option<usize>,
     pub leader_page: Option<String>,
     pub marks: Vec<Mark>,
+    /// The error message of its present loss.
+    pub losing: Option<String>,
     pub findings: Vec<Finding>,
     pub last_hour: Option<LastHour>,
     pub sources: Vec<Source>,

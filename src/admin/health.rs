@@ -1,11 +1,13 @@
 //! Lists the replicas, storages and nodes, each up or down, and since when.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use crate::admin::document::Component;
 use crate::admin::peers::Peers;
 use crate::admin::report::{Report, ReportedStorage};
-use crate::diagnosis::snapshot::{Snapshot, Storage};
+use crate::admin::state::lossy_text;
+use crate::diagnosis::snapshot::{Seat, Snapshot, Source, Storage};
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::shown::{ShownIncident, UNKNOWN};
 
@@ -54,26 +56,34 @@ pub fn replicas_up(
         let mut downs = downs.map(|it| Component::unwell("down", it));
         downs.any(|down| down.is_same_as(replica) && down.since > Some(time))
     };
-    let mut all = Vec::new();
+    let down = replicas_down(open);
+    let down = BTreeSet::from_iter(down.iter().map(|it| (&*it.tenant, &*it.group, &*it.name)));
+    let mut up: Vec<(&Seat, &Source)> = Vec::new();
     for seat in snapshot.seats.iter().filter(|it| it.is_led()) {
+        let (tenant, group) = (lossy_text(&seat.name.tenant), lossy_text(&seat.name.group));
         let live =
             seat.sources.iter().filter(|it| it.requests > 0 && !it.is_lost && !it.is_disproved);
-        for source in live {
-            let role = if seat.promoted == Some(source.id) { "promoted" } else { "standby" };
-            let (tenant, group) = seat.name.labels();
-            let up = Component { tenant, group, ..Component::up(&source.name, None, role) };
-            let since = source.live_since.map(|live_since| {
-                let inherited = peers.up_since(&up, live_since);
-                let inherited = inherited.filter(|since| !was_down_after(&up, *since));
-                inherited.unwrap_or(snapshot.time.unix_at(live_since).0)
-            });
-            all.push(Component { since, ..up });
+        for source in live.filter(|it| !down.contains(&(&*tenant, &*group, &*it.name))) {
+            up.push((seat, source));
         }
     }
-    let down = replicas_down(open);
-    all.retain(|up| !down.iter().any(|it| it.is_same_as(up)));
+    if up.len() > REPLICAS_LISTED_MAX {
+        return (up.len() as u64, Vec::new());
+    }
+    let mut all = Vec::new();
+    for (seat, source) in up {
+        let role = if seat.promoted == Some(source.id) { "promoted" } else { "standby" };
+        let (tenant, group) = seat.name.labels();
+        let up = Component { tenant, group, ..Component::up(&source.name, None, role) };
+        let since = source.live_since.map(|live_since| {
+            let inherited = peers.up_since(&up, live_since);
+            let inherited = inherited.filter(|since| !was_down_after(&up, *since));
+            inherited.unwrap_or(snapshot.time.unix_at(live_since).0)
+        });
+        all.push(Component { since, ..up });
+    }
     all.sort_by(|a, b| (&a.tenant, &a.group, &a.name).cmp(&(&b.tenant, &b.group, &b.name)));
-    (all.len() as u64, if all.len() > REPLICAS_LISTED_MAX { Vec::new() } else { all })
+    (all.len() as u64, all)
 }
 
 pub fn replicas_down<'o>(open: impl IntoIterator<Item = &'o ShownIncident>) -> Vec<Component> {

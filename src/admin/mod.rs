@@ -6,6 +6,7 @@
 //! Each page takes one look at the node: `snapshot.rs` reads the facts for the [diagnosis](crate::diagnosis),
 //! and `overview.rs` adds the incidents. Status, metrics, health and the report for other nodes are rendered
 //! from that. `reporter.rs` exchanges reports and losses, and `summary.rs` builds the top of the page.
+//! `excerpt.rs` selects the groups and losses that the page shows.
 //!
 //! # To add a field to the status
 //!
@@ -16,6 +17,7 @@
 pub mod actions;
 mod completeness;
 pub mod document;
+mod excerpt;
 mod explain;
 mod health;
 pub mod incidents;
@@ -485,10 +487,9 @@ fn answer_page(request: &AdminRequest, server: &AdminServer, state: &AdminState)
             (&|state| Page::ok(exposition::CONTENT_TYPE, metrics::exposition(state)), true)
         }
         b"/" | b"/status" if request.wants_html => (&|_| status_page::page(), false),
-        b"/status" | b"/api/v1/status" => (
-            &|state| Page::ok("application/json", status::document(state)).with_headers(VARY),
-            true,
-        ),
+        b"/status" | b"/api/v1/status" => {
+            (&|state| status::page(&request.target, state).with_headers(VARY), true)
+        }
         b"/api/v1/explain" => (&|state| explain::page(&request.target, state), true),
         b"/-/healthy" => (&|state| health_page(&state.unhealthy_reasons(), "healthy\n"), false),
         b"/-/ready" => (&ready_page, false),

@@ -65,12 +65,13 @@ impl Overview {
     pub fn report(&self) -> Report {
         let Overview { snapshot, open, ended, peers, .. } = self;
         let groups = || snapshot.seats.iter().filter(|it| it.parent.is_none());
-        let targets = groups().flat_map(|seat| {
-            seat.ledger.filled.most.iter().map(|it| {
-                let (tenant, group) = seat.name.labels();
-                let name = it.name.as_deref().unwrap_or(UNNAMED_TARGET).into();
-                document::FilledTarget { tenant, group, name, scrapes: it.scrapes, last: it.last }
-            })
+        let targets =
+            groups().flat_map(|seat| seat.ledger.filled.most.iter().map(move |it| (seat, it)));
+        let targets = most_filled(targets.collect(), |(_, target)| target.scrapes);
+        let targets = targets.into_iter().map(|(seat, it)| {
+            let (tenant, group) = seat.name.labels();
+            let name = it.name.as_deref().unwrap_or(UNNAMED_TARGET).into();
+            document::FilledTarget { tenant, group, name, scrapes: it.scrapes, last: it.last }
         });
         // Another node's start or stop says nothing about the groups that are led here.
         let is_shared = |it: &&ShownIncident| it.is_fault() || it.group.is_some();
@@ -89,7 +90,7 @@ impl Overview {
             unread: self.unread,
             filled_scrapes: groups().map(|it| it.ledger.filled.count).sum(),
             filled_targets: groups().map(|it| it.ledger.filled.targets as u64).sum(),
-            targets: most_gap_filled_targets(targets.collect()),
+            targets: targets.collect(),
             waiting: snapshot.has_waiting_requests(),
             silent: of_kind(Kind::NothingPromoted).any(|it| it.is_fault()),
             trial: snapshot.storages.iter().any(|it| it.is_trial),
@@ -107,10 +108,8 @@ impl Overview {
 }
 
 /// Keeps the targets with the most filled scrapes, in that order.
-pub fn most_gap_filled_targets(
-    mut targets: Vec<document::FilledTarget>,
-) -> Vec<document::FilledTarget> {
-    targets.sort_by_key(|it| Reverse(it.scrapes));
+pub fn most_filled<T>(mut targets: Vec<T>, scrapes: impl Fn(&T) -> u32) -> Vec<T> {
+    targets.sort_by_key(|it| Reverse(scrapes(it)));
     targets.truncate(FILLED_NAMED_MAX);
     targets
 }

@@ -138,10 +138,18 @@ pub fn lossy_text(name: &[u8]) -> Cow<'_, str> {
 /// Serializes JSON with all characters escaped that could control a terminal. The values are
 /// unchanged.
 pub fn json_text(document: &impl serde::Serialize) -> String {
-    let text = serde_json::to_string_pretty(document).expect("all keys are strings") + "\n";
+    for_terminal(serde_json::to_string_pretty(document).expect("all keys are strings") + "\n")
+}
+
+/// Serializes JSON as [`json_text`] does, but without indentation.
+pub fn json_line(document: &impl serde::Serialize) -> String {
+    for_terminal(serde_json::to_string(document).expect("all keys are strings") + "\n")
+}
+
+fn for_terminal(text: String) -> String {
     // serde_json has escaped the lower control characters, and its own newlines must stay.
     let is_raw = |sign: char| sign > '~' && is_hidden(sign);
-    if text.bytes().all(|byte| byte <= b'~') || !text.contains(is_raw) {
+    if text.is_ascii() && !text.contains('\x7f') || !text.contains(is_raw) {
         return text;
     }
     let escaped = |sign| if is_raw(sign) { format!("\\u{:04x}", sign as u32) } else { sign.into() };

@@ -1,17 +1,19 @@
 //! The JSON of `/status`, for the status page and for people with `jq`.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::tz::TimeZone;
+use serde_json::json;
 
+use crate::admin::excerpt::{Excerpt, GroupOutline};
 use crate::admin::overview::Overview;
-use crate::admin::state::{AdminState, json_text, lossy_text, without_default_group};
+use crate::admin::state::{AdminState, json_line, json_text, lossy_text, without_default_group};
 use crate::admin::summary::Summary;
 use crate::admin::{completeness, document, health, losses, marks, repair_offer};
 use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::all::unready_reasons;
-use crate::diagnosis::losses::is_repairable;
+use crate::diagnosis::losses::{is_repairable, words};
 use crate::diagnosis::snapshot::{ListedLoss, Seat, Snapshot, Source, Storage, WaitingSender};
 use crate::election::group_view::{NodeRole, PinState};
 use crate::incidents::kind::{Kind, Severity};
@@ -21,26 +23,50 @@ use crate::incidents::verdict::{Past, verdict};
 use crate::ledger::io::history::HandoverRecord;
 use crate::ledger::state::counts::SampleCounts;
 use crate::upstream::waiting::WaitingPlace;
+use crate::wire::http::page::{Page, PageStatus};
 
-/// Renders the whole JSON document of `/status`.
-pub fn document(state: &AdminState) -> String {
-    json_text(&status(&Overview::of(state), |loss| repair_offer::of(state, loss)))
+/// Serves the JSON of `/status` for the request URL `target`.
+pub fn page(target: &[u8], state: &AdminState) -> Page {
+    let excerpt = match Excerpt::parse(target) {
+        Ok(excerpt) => excerpt,
+        Err(error) => {
+            let page = Page::ok("application/json", json_text(&json!({ "error": error })));
+            return Page { status: PageStatus::BadRequest, ..page };
+        }
+    };
+    let status = status(&Overview::of(state), &excerpt, |loss| repair_offer::of(state, loss));
+    // An excerpt is polled, and indentation would nearly double its size.
+    let text = if excerpt.is_whole() { json_text(&status) } else { json_line(&status) };
+    Page::ok("application/json", text)
 }
 
 fn status(
     overview: &Overview,
+    excerpt: &Excerpt,
     offer_repair: impl Fn(&Loss) -> (String, String),
 ) -> document::Status {
     let Overview { snapshot, peers, reloads, other_nodes, .. } = overview;
     let (time, others) = (snapshot.time, peers.reports(snapshot.time.now));
     let summary = Summary { own: &overview.report(), others: &others };
     let open = summary.incidents(overview.open.clone());
-    let listed = || snapshot.losses.iter().filter(|it| !it.loss.is_withdrawn());
-    let losses = Vec::from_iter(listed().map(|it| &it.loss));
+    let mut listed = Vec::from_iter(snapshot.losses.iter().filter(|it| !it.loss.is_withdrawn()));
+    let losses = Vec::from_iter(listed.iter().map(|it| &it.loss));
     let is_present = |loss: &Loss| losses::is_present(loss, &open, time.unix_now);
     let loss_json = |it @ ListedLoss { loss, .. }: &ListedLoss| {
         losses::json(loss, is_present(loss), is_repairable(it).then(|| offer_repair(loss)))
     };
+    let mut groups = outlines(snapshot, &open);
+    let mut counts = counts(&groups, &losses);
+    groups.retain(|it| excerpt.matches(it));
+    counts.matching_groups = groups.len();
+    excerpt.limit_groups(&mut groups);
+    excerpt.limit_losses(&mut listed, is_present);
+    // In an outage, every sender waits.
+    let names = BTreeSet::from_iter(groups.iter().map(|it| &it.seat.name));
+    let is_shown = |it: &&WaitingSender| {
+        excerpt.is_whole() || it.names.as_ref().is_none_or(|(group, _)| names.contains(group))
+    };
+    let endpoints = snapshot.storages.iter().map(|it| endpoint_json(it, snapshot, is_shown));
     let missing = summary.missing(&losses, is_present, &open, time.unix_now);
     let replicas_up = summary.sum(|it| it.replicas_up);
     let past = Past::of(missing.severity > Severity::Note, !snapshot.seats.is_empty(), replicas_up);
@@ -83,7 +109,7 @@ fn status(
         filled: summary.filled(),
         trial: summary.is_trial(),
         handovers: overview.handovers.iter().rev().map(handover_json).collect(),
-        endpoints: snapshot.storages.iter().map(|it| endpoint_json(it, snapshot)).collect(),
+        endpoints: endpoints.collect(),
         hold: overview.hold.clone(),
         cluster,
         config: document::Config {
@@ -91,8 +117,9 @@ fn status(
             faults: reloads.faults.clone(),
         },
         cores: cores.collect(),
-        groups: groups_json(overview, &open, &losses),
-        losses: listed().map(loss_json).collect(),
+        counts,
+        groups: groups_json(overview, groups, &losses, is_present),
+        losses: listed.into_iter().map(loss_json).collect(),
     }
 }
 
@@ -102,37 +129,64 @@ fn zone_json(now: UnixMillis) -> document::Zone {
     document::Zone { name: now.strftime("%Z").to_string(), offset }
 }
 
-fn groups_json(
-    overview: &Overview,
-    open: &[ShownIncident],
-    losses: &[&Loss],
-) -> Vec<document::Group> {
-    let (losses_of, mut open_of) = (losses::by_group(losses), BTreeMap::<_, Vec<_>>::new());
+/// Outlines all groups, in the order of their names.
+fn outlines<'s>(snapshot: &'s Snapshot, open: &[ShownIncident]) -> Vec<GroupOutline<'s>> {
+    let mut open_of = BTreeMap::<_, Vec<_>>::new();
     for incident in open {
-        let group = incident.tenant.clone().zip(incident.group.clone());
+        let group = incident.tenant.as_deref().zip(incident.group.as_deref());
         open_of.entry(group).or_default().push(incident);
     }
     let leaderless = open.iter().find(|it| it.kind == Kind::NoLeader);
     let leaderless = leaderless.map_or(Severity::Note, |it| it.severity);
+    let outline = |seat: &'s Seat| {
+        let (tenant, group) = (lossy_text(&seat.name.tenant), lossy_text(&seat.name.group));
+        let open = open_of.get(&Some((&*tenant, &*group))).map_or(&[][..], Vec::as_slice);
+        let mut down = health::replicas_down(open.iter().copied());
+        down.retain(|down| seat.sources.iter().all(|it| *it.name != down.name));
+        let is_followed = !seat.is_led() && !seat.is_leaderless();
+        let is_pinned = seat.is_pinned
+            || is_followed && snapshot.cluster.pin_at(&seat.name, snapshot.time.now).is_some();
+        GroupOutline { seat, marks: marks::of(seat, open, leaderless), down, is_pinned }
+    };
+    snapshot.seats.iter().map(outline).collect()
+}
+
+fn counts(groups: &[GroupOutline<'_>], losses: &[&Loss]) -> document::Counts {
+    let can_be_acknowledged = |it: &&&Loss| it.noted.is_some() && it.acknowledged.is_none();
+    document::Counts {
+        groups: groups.len(),
+        matching_groups: groups.len(),
+        faulty_groups: groups.iter().filter(|it| it.worst() > Severity::Note).count(),
+        pinned_groups: groups.iter().filter(|it| it.is_pinned).count(),
+        losses: losses.len(),
+        unacknowledged_losses: losses.iter().filter(can_be_acknowledged).count(),
+    }
+}
+
+fn groups_json(
+    overview: &Overview,
+    groups: Vec<GroupOutline<'_>>,
+    losses: &[&Loss],
+    is_present: impl Fn(&Loss) -> bool,
+) -> Vec<document::Group> {
+    let losses_of = losses::by_group(losses);
     // A queue drops the requests of all groups together.
     let is_shared =
         |it: &&Loss| it.cause == LossCause::Dropped && it.group.is_none() && it.endpoint.is_some();
     let shared = Vec::from_iter(losses.iter().copied().filter(is_shared));
-    let one = |seat: &Seat| {
-        let own = losses_of.get(&seat.name.labels()).map_or(&[][..], Vec::as_slice);
-        let open = open_of.get(&Some(seat.name.labels())).map_or(&[][..], Vec::as_slice);
-        let mut down = health::replicas_down(open.iter().copied());
-        down.retain(|down| seat.sources.iter().all(|it| *it.name != down.name));
-        let marks = marks::of(seat, open, leaderless);
-        document::Group { marks, down, ..group_json(overview, seat, &[own, &shared].concat()) }
+    let one = |outline: GroupOutline<'_>| {
+        let own = losses_of.get(&outline.seat.name.labels()).map_or(&[][..], Vec::as_slice);
+        let present = own.iter().find(|it| it.noted.is_some() && is_present(it));
+        let losing = present.map(|it| words(it));
+        document::Group { losing, ..group_json(overview, outline, &[own, &shared].concat()) }
     };
-    overview.snapshot.seats.iter().map(one).collect()
+    groups.into_iter().map(one).collect()
 }
 
-/// Renders what the snapshot has of a group. The caller adds what its incidents say.
+/// Renders a group, but for its present loss.
 fn group_json(
     Overview { snapshot, other_listeners, .. }: &Overview,
-    seat: &Seat,
+    GroupOutline { seat, marks, down, is_pinned }: GroupOutline<'_>,
     losses: &[&Loss],
 ) -> document::Group {
     let (lead, relayed_to) = match seat.role {
@@ -141,7 +195,6 @@ fn group_json(
         NodeRole::Mirror => ("another", None),
         NodeRole::LeaderGone | NodeRole::LeaderUnknown => ("nobody", None),
     };
-    let is_followed = !seat.is_led() && !seat.is_leaderless();
     let leader = other_listeners.iter().find(|it| Some(it.listen) == relayed_to);
     let wish = seat.wish.map(|(wanted, since)| document::Wish {
         source: seat.source(wanted.source).map(|it| it.name.to_string()),
@@ -159,8 +212,7 @@ fn group_json(
         stage: if seat.failover.is_some() { "open" } else { "steady" }.into(),
         promoted: seat.promoted_source().map(|it| it.name.to_string()),
         promoted_delay: seat.promoted_delay(time.now).0,
-        pinned: seat.is_pinned
-            || is_followed && snapshot.cluster.pin_at(&seat.name, time.now).is_some(),
+        pinned: is_pinned,
         wish,
         low_mark: seat.low_mark.map(|low| low.0),
         series: seat.parent.is_none().then_some(seat.ledger.series),
@@ -168,7 +220,9 @@ fn group_json(
         findings: completeness::findings_json(seat),
         last_hour: seat.parent.is_none().then(last_hour),
         sources: seat.sources.iter().map(|it| source_json(it, seat, snapshot)).collect(),
-        ..document::Group::default()
+        marks,
+        down,
+        losing: None,
     }
 }
 
@@ -230,7 +284,11 @@ fn handover_json(record: &HandoverRecord) -> document::Handover {
     }
 }
 
-fn endpoint_json(storage: &Storage, snapshot: &Snapshot) -> document::Endpoint {
+fn endpoint_json(
+    storage: &Storage,
+    snapshot: &Snapshot,
+    is_shown: impl Fn(&&WaitingSender) -> bool,
+) -> document::Endpoint {
     let queue = snapshot.queue_of(storage);
     let addresses = storage.addresses.iter().filter(|_| !storage.is_trial);
     let said = storage.answers.iter().filter(|it| it.1 > 0);
@@ -238,7 +296,7 @@ fn endpoint_json(storage: &Storage, snapshot: &Snapshot) -> document::Endpoint {
         name: storage.name.clone(),
         addresses: addresses.map(ToString::to_string).collect(),
         queue: queue.map(|it| document::Queue { bytes: it.bytes, requests: it.requests }),
-        waiting: storage.waiting.iter().map(waiting_json).collect(),
+        waiting: storage.waiting.iter().filter(is_shown).map(waiting_json).collect(),
         removed: queue.is_some_and(|it| it.is_removed),
         said: said.map(|(class, count)| (class.to_string(), *count)).collect(),
     }

@@ -22,7 +22,7 @@ pub struct Fake {
 
 impl Fake {
     pub fn start(document: Value) -> Fake {
-        let document = Arc::new(Mutex::new(document.to_string()));
+        let document = Arc::new(Mutex::new(encode(document)));
         let shown = document.clone();
         let listener = Endpoint::start(move |got| {
             let page = answer(got, &shown.lock().expect("no test panics in here"));
@@ -37,12 +37,12 @@ impl Fake {
 
     /// Replaces the document.
     pub fn show(&self, document: Value) {
-        *self.document.lock().expect("no test panics in here") = document.to_string();
+        *self.document.lock().expect("no test panics in here") = encode(document);
     }
 
     /// The number of requests for the document.
     pub fn looks(&self) -> usize {
-        self.listener.got().iter().filter(|got| got.head.starts_with("GET /status ")).count()
+        self.listener.got().iter().filter(|got| got.head.starts_with("GET /status?")).count()
     }
 
     /// Heads of the requests that would change something.
@@ -50,6 +50,15 @@ impl Fake {
         let got = self.listener.got().into_iter().map(|got| got.head);
         got.filter(|head| !head.starts_with("GET ")).collect()
     }
+}
+
+/// Adds the counts. The fake ignores the query, so the document lists all, in the order of the page.
+fn encode(mut document: Value) -> String {
+    let [groups, losses] = ["groups", "losses"].map(|it| document[it].as_array().map(Vec::len));
+    document["counts"] = json!({
+        "groups": groups, "matching_groups": groups, "losses": losses, "unacknowledged_losses": losses,
+    });
+    document.to_string()
 }
 
 fn answer(got: &Got, document: &str) -> Page {

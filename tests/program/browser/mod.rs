@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 
 use crate::program::fresh_dir;
 use crate::proxy::admin::with_admin_and;
+use crate::proxy::admin_fleet::Fleet;
 use crate::support::Endpoint;
 use driver::Browser;
 use fake::Fake;
@@ -206,31 +207,17 @@ fn a_repair_command_stands_alone_with_a_button_that_copies_it() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
-fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
+fn five_hundred_groups_are_updated_in_a_moment() {
     let fake = Fake::start(fake::many(500, 0));
     let browser = Browser::start(&fresh_dir("browser-many"));
     browser.open(&fake.url());
-    browser.until_text("group-099");
-    assert!(browser.holds("document.querySelectorAll('.group').length === 100"));
-    // The page shows changes without a reload, and groups in trouble come first.
-    let mut troubled = fake::many(500, 1);
-    troubled["groups"][321]["promoted"] = Value::Null;
-    troubled["groups"][321]["marks"] = json!([fake::mark("missing", "all replicas are silent")]);
-    troubled["incidents"] = json!([fake::incident(
-        "missing",
-        "all replicas are silent",
-        "no replica in group 'group-321' sends anything",
-        ""
-    )]);
-    fake.show(troubled);
-    browser.until("document.querySelector('.group .name').textContent === 'group-321'");
-    browser.until_text("No replica in group 'group-321' sends anything");
+    browser.until("document.querySelectorAll('.group').length === 500");
     // A person who looks at all groups makes the page do the most work.
     let update = "const observer = new MutationObserver(() => {});
         observer.observe(document.querySelector('.group').parentElement,
             { subtree: true, childList: true, attributes: true, characterData: true });
         const changesOf = (turn) => {
-            seen = turn;
+            seen = { ...seen, ...turn };
             draw();
             return observer.takeRecords();
         };
@@ -243,9 +230,8 @@ fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
         return [changes.length, elements.length, repeated.length]";
     let turns: Vec<Value> = (2..4).map(|turn| fake::many(500, turn)).collect();
     for (what, before) in [
-        ("100 listed, all closed", ""),
-        ("500 listed, all closed", "listed = 500"),
-        ("500 listed, all open", "for (const it of seen.groups) opened.set(keyOfGroup(it), true)"),
+        ("all closed", ""),
+        ("all open", "for (const it of seen.groups) opened.set(keyOfGroup(it), true)"),
     ] {
         browser.run(before);
         let counts = browser.run_with(update, &json!([turns]));
@@ -255,7 +241,36 @@ fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
         assert_eq!([elements, repeated], [Some(0); 2], "{what}: {counts}");
         assert_eq!(changes > Some(0), what.ends_with("open"), "only open groups show the figures");
     }
-    browser.run("opened.clear(); listed = 100");
+    browser.assert_no_errors();
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs Chromium")]
+fn the_page_asks_only_for_the_groups_and_losses_that_it_shows_and_finds_the_others() {
+    let fleet = Fleet::start(200);
+    let browser = Browser::start(&fresh_dir("browser-fleet"));
+    browser
+        .open(&format!("http://{}/", fleet.proxy.running.admin_address().expect("there is one")));
+    let shows = |groups: usize| {
+        let shown = "document.querySelectorAll('.group').length";
+        browser.until(&format!("{shown} === {groups} && seen.groups.length === {groups}"));
+    };
+    browser.until_text("200 · 6 with a problem · 1 pinned");
+    shows(50);
+    let names = "return [...document.querySelectorAll('.toggle .dim')].map((it) => it.textContent)";
+    let names = browser.run(names);
+    assert_eq!(
+        [&names[0], &names[6], &names[7]],
+        ["tenant team-190", "tenant team-199", "tenant team-000"]
+    );
+    assert!(browser.holds("document.querySelector('.why').textContent.includes('answers 400')"));
+    browser.until_text("6 periods");
+    assert!(browser.holds("seen.losses.length === 4 && !$('acknowledge').hidden"));
+    browser.click("#more-losses");
+    browser.until("$('losses').children.length === 6 && $('more-losses').hidden");
+    browser.until_text("Show 100 more of 150");
+    browser.run("$('more-groups').click()");
+    shows(150);
     let filter = |text: &str| {
         browser.run_with(
             "const filter = document.querySelector('#filter');
@@ -264,19 +279,18 @@ fn five_hundred_groups_are_updated_in_a_moment_and_filtered_and_opened() {
             &json!([text]),
         )
     };
-    let mut with_pin = fake::many(500, 4);
-    with_pin["groups"][499]["pinned"] = true.into();
-    fake.show(with_pin);
-    browser.until_text("500 · 1 pinned");
-    browser.until("document.querySelector('.group .name').textContent === 'group-499'");
     filter("pinned");
-    browser.until("document.querySelectorAll('.group').length === 1");
-    filter("GROUP-4");
-    browser.until("document.querySelectorAll('.group').length === 100");
-    filter("group-42");
-    browser.until("document.querySelectorAll('.group').length === 10");
-    browser.click(".toggle");
-    browser.until("document.querySelectorAll('.detail:not([hidden]) tbody tr').length === 4");
+    browser.until_text("1 of 200");
+    browser.until("document.querySelector('.toggle .dim').textContent === 'tenant team-199'");
+    filter("TEAM-1");
+    browser.until_text("Show 50 more of 50");
+    shows(50);
+    filter("a&groups=x #%");
+    browser.until_text("No group matches the filter.");
+    filter("team-17");
+    shows(10);
+    browser.run("document.querySelector('.toggle').click()");
+    browser.until("document.querySelectorAll('.detail:not([hidden]) tbody tr').length === 2");
     browser.assert_no_errors();
 }
 
@@ -294,6 +308,7 @@ fn a_row_stays_the_same_element_while_its_figures_change() {
     let mut next = fake::many(4, 9);
     // The changed group comes first now; the others stay where they are.
     next["groups"][2]["marks"] = json!([fake::mark("wrong", "no node leads")]);
+    next["groups"].as_array_mut().expect("a list")[..3].rotate_right(1);
     fake.show(next);
     browser.until("document.querySelectorAll('.group').length === 4");
     browser.until("document.querySelector('.group .name').textContent === 'group-002'");
@@ -440,7 +455,7 @@ fn a_dead_replica_stays_in_its_groups_table_and_in_the_filter() {
     browser.until("seen?.up > 10000 && seen.health.replicas_up === 3");
     drop(beta);
     browser.until("seen.groups.every((it) => it.sources.length === 1)");
-    browser.run("$('filter').value = 'beta'; draw()");
+    browser.run("$('filter').value = 'beta'");
     browser.until("document.querySelectorAll('.group').length === 1");
     browser.until("/^beta.*down since/.test(document.querySelector('tr.off').textContent)");
     browser.assert_no_errors();

@@ -23,8 +23,9 @@ pub fn document(groups: usize) -> Value {
         let sources = vec![source("prom-0", 50, None, 300), source("prom-1", 10, LIGHTER, 700)];
         group("", &format!("site-{number:03}"), "prom-0", sources)
     });
-    document["groups"] =
-        [checkout(), batch(), edge(), payments()].into_iter().chain(calm).take(groups).collect();
+    let notable =
+        [batch(), checkout(), payments(), edge()].into_iter().skip(usize::from(groups == 1));
+    document["groups"] = notable.chain(calm).take(groups).collect();
     let lacks = "in group 'checkout' of tenant 'shop', 'prom-ams' has 1 target that 'prom-fra' lacks: node / host9:9100";
     let lacks =
         format!("{lacks}, unreachable since {}", local_time(UnixMillis(now_ms() - 540_000)));
@@ -121,6 +122,7 @@ fn batch() -> Value {
     let sources = vec![source("prom-0", 20, None, 2_300), source("prom-1", 10, LIGHTER, 4_100)];
     let mut group = group("research", "batch", "prom-0", sources);
     group["marks"] = json!([mark("missing", "samples are being lost")]);
+    group["losing"] = WORDS.into();
     group["last_hour"] =
         last_hour(&[row("prom-0", &[("=", 1)]), row("prom-1", &[(".", 1)])], "xxxxxxxx");
     group

@@ -5,6 +5,7 @@ mod access;
 mod actions;
 pub mod admin;
 mod admin_faults;
+pub mod admin_fleet;
 mod admin_metrics;
 mod advice;
 mod answers;
