@@ -63,7 +63,7 @@ use crate::runtime::clock::unix_now;
 use crate::runtime::log::Log;
 use crate::upstream::endpoint::LogRateLimit;
 use crate::wire::exposition;
-use crate::wire::http::accept::wants_html;
+use crate::wire::http::accept::{wants_gzip, wants_html};
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::{Framing, Head, Persistence, Version, header_room};
 use crate::wire::http::page::{Page, PageStatus};
@@ -148,8 +148,8 @@ struct AdminServer {
     node: OnceLock<StartedNode>,
     open_connections: AtomicUsize,
     is_stopping: AtomicBool,
-    /// Held while a large page is rendered, so that concurrent requests cost only one page's
-    /// memory.
+    /// Held while a large page is rendered and compressed, so that concurrent requests cost only
+    /// one page's memory.
     page_lock: Mutex<()>,
     misdirected_log_limit: LogRateLimit,
 }
@@ -293,11 +293,8 @@ fn serve(stream: TcpStream, server: &AdminServer) -> io::Result<()> {
                     Page::text(PageStatus::Forbidden, &format!("{why}\n"))
                 }
                 // The status page then offers no command.
-                Some(why) if request.is_from_page => {
-                    let mut page = answer(&request, server, &who, from);
-                    page.headers += &format!("Highlander-Commands-Refused: {why}\r\n");
-                    page
-                }
+                Some(why) if request.is_from_page => answer(&request, server, &who, from)
+                    .with_headers(&format!("Highlander-Commands-Refused: {why}\r\n")),
                 Some(_) | None => answer(&request, server, &who, from),
             },
         };
@@ -333,6 +330,7 @@ struct AdminRequest {
     /// The status page's script has sent it.
     is_from_page: bool,
     wants_html: bool,
+    wants_gzip: bool,
     /// Bytes of head and body; `None` if the body is too long.
     head_and_body_bytes: Option<usize>,
     persistence: Persistence,
@@ -364,6 +362,7 @@ fn read_request(head: &Head<'_>) -> AdminRequest {
         origin: PageOrigin::of(head),
         is_from_page: header(head, PAGE_HEADER).is_some(),
         wants_html: wants_html(head.headers),
+        wants_gzip: wants_gzip(head.headers),
         head_and_body_bytes: body.map(|body| head.bytes + body),
         persistence: if stays { head.persistence } else { Persistence::Close },
     }
@@ -510,7 +509,8 @@ fn answer_page(request: &AdminRequest, server: &AdminServer, state: &AdminState)
     }
     // A panic ends the process, so nobody finds the lock poisoned.
     let _one = is_long.then(|| server.page_lock.lock().unwrap_or_else(PoisonError::into_inner));
-    show(state)
+    let page = show(state).with_headers("Vary: Accept-Encoding\r\n");
+    if request.wants_gzip { page.compressed() } else { page }
 }
 
 /// Renders `/-/ready`. A ready node lists its remaining faults below the fixed first line.

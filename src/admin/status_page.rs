@@ -30,7 +30,7 @@ pub fn page() -> Page {
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n"
     );
     Page::ok("text/html; charset=utf-8", PAGE_HTML.replace(NONCE_PLACEHOLDER, &nonce))
-        .with_headers(headers)
+        .with_headers(&headers)
 }
 
 #[cfg(test)]

@@ -1,52 +1,40 @@
-//! The `Accept` header, read only to tell a browser from a program.
+//! The `Accept` and `Accept-Encoding` headers of a request to the admin listener.
 //!
 //! A client that prefers HTML to JSON is a browser. Without a preference, as with curl's `*/*`, it
 //! is a program.
 
 use httparse::Header;
 
-/// Limit on the media ranges read from `Accept`. A browser sends about eight.
+/// Limit on the ranges read from one of these headers. A browser sends about eight.
 const RANGES_MAX: usize = 64;
 
-/// Weight of a media range, in thousandths.
+/// Weight of a range, in thousandths.
 type Quality = u16;
 
 const QUALITY_MAX: Quality = 1000;
 
 /// Returns whether these headers prefer `text/html` to `application/json`.
 pub fn wants_html(headers: &[Header<'_>]) -> bool {
-    let lines = headers.iter().filter(|header| header.name.eq_ignore_ascii_case("accept"));
+    quality(headers, "accept", &["*/*", "text/*", "text/html"])
+        > quality(headers, "accept", &["*/*", "application/*", "application/json"])
+}
+
+/// Returns whether these headers accept gzip, and do not prefer a plain body.
+pub fn wants_gzip(headers: &[Header<'_>]) -> bool {
+    let gzip = quality(headers, "accept-encoding", &["*", "gzip"]);
+    gzip > 0 && gzip >= quality(headers, "accept-encoding", &["*", "identity"])
+}
+
+/// Returns the weight that the header `name` gives to a media type or an encoding, or 0.
+/// `patterns` are the ranges that match it, and a later one overrides an earlier one.
+fn quality(headers: &[Header<'_>], name: &str, patterns: &[&str]) -> Quality {
+    let lines = headers.iter().filter(|header| header.name.eq_ignore_ascii_case(name));
     let ranges = lines.flat_map(|header| header.value.split(|byte| *byte == b','));
-    let (mut html, mut json) = (Preference::default(), Preference::default());
-    for (range, quality) in ranges.take(RANGES_MAX).filter_map(range) {
-        html.take(range, quality, b"text/*", b"text/html");
-        json.take(range, quality, b"application/*", b"application/json");
-    }
-    html.quality > json.quality
-}
-
-/// Weight of one media type, from the ranges read so far.
-#[derive(Default)]
-struct Preference {
-    /// Precision of the range that gave the weight. The type itself overrides `*/*`.
-    specificity: u8,
-    quality: Quality,
-}
-
-impl Preference {
-    /// Adopts the weight of `range` if it matches the media type `exact` more specifically than the
-    /// earlier ranges, or equally with a higher weight. `family` is the type's wildcard.
-    fn take(&mut self, range: &[u8], quality: Quality, family: &[u8], exact: &[u8]) {
-        let specificity = match range {
-            _ if range.eq_ignore_ascii_case(exact) => 3,
-            _ if range.eq_ignore_ascii_case(family) => 2,
-            b"*/*" => 1,
-            _ => return,
-        };
-        if (specificity, quality) > (self.specificity, self.quality) {
-            *self = Preference { specificity, quality };
-        }
-    }
+    let matching = ranges.take(RANGES_MAX).filter_map(range).filter_map(|(range, quality)| {
+        let precision = patterns.iter().position(|it| range.eq_ignore_ascii_case(it.as_bytes()))?;
+        Some((precision, quality))
+    });
+    matching.max().map_or(0, |(_, quality)| quality)
 }
 
 /// Splits a range into its type and its weight. `None` stands for a malformed weight, which
@@ -122,6 +110,38 @@ mod tests {
         }
         assert!(!of(&[]), "who says nothing is a program");
         assert!(of(&["application/json;q=0.1", "text/html"]), "two lines are one list");
+    }
+
+    #[test]
+    fn gzip_is_wanted_unless_its_weight_is_zero_or_below_that_of_a_plain_body() {
+        let wants = |value: &str| {
+            wants_gzip(&[Header { name: "Accept-Encoding", value: value.as_bytes() }])
+        };
+        for value in [
+            "gzip",
+            "GZIP",
+            "gzip, deflate, br, zstd",
+            "br, gzip;q=0.001",
+            "*",
+            "*;q=0, gzip",
+            "identity,gzip",
+        ] {
+            assert!(wants(value), "{value}");
+        }
+        for value in [
+            "",
+            "identity",
+            "br",
+            "gzipped",
+            "gzip;q=0",
+            "gzip; Q=0.000, *",
+            "*;q=0",
+            "gzip;q=2",
+            "gzip;q=0.5, identity",
+        ] {
+            assert!(!wants(value), "{value}");
+        }
+        assert!(!wants_gzip(&[Header { name: "Accept", value: b"*" }]));
     }
 
     #[test]

@@ -1,8 +1,19 @@
 //! Answers of the admin listener to people and scrapers. No source ever gets one.
 
+use std::io::Write as _;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
 use crate::wire::http::date::HttpDate;
 use crate::wire::http::head::Persistence;
 use crate::wire::http::reply::BASIC_CHALLENGE;
+
+/// A shorter body fits into one packet anyway.
+const COMPRESSED_BYTES_MIN: usize = 1024;
+
+/// The fastest level that builds its own Huffman codes.
+const GZIP_LEVEL: Compression = Compression::new(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PageStatus {
@@ -59,8 +70,19 @@ impl Page {
     }
 
     /// Adds header lines, each with its CRLF.
-    pub fn with_headers(self, headers: impl Into<String>) -> Page {
-        Page { headers: headers.into(), ..self }
+    pub fn with_headers(self, headers: &str) -> Page {
+        Page { headers: self.headers + headers, ..self }
+    }
+
+    /// Compresses the body with gzip, unless it is short.
+    pub fn compressed(self) -> Page {
+        if self.body.len() < COMPRESSED_BYTES_MIN {
+            return self;
+        }
+        let mut encoder = GzEncoder::new(Vec::new(), GZIP_LEVEL);
+        let body = encoder.write_all(&self.body).and_then(|()| encoder.finish());
+        let body = body.expect("a vector takes every write");
+        Page { body, ..self }.with_headers("Content-Encoding: gzip\r\n")
     }
 
     /// Formats the head. An answer to HEAD consists of nothing else.

@@ -1,5 +1,8 @@
 //! The admin listener of a node with many groups sends no more than it is asked for.
 
+use std::io::read_to_string;
+
+use flate2::read::GzDecoder;
 use highlander::admin::document::{Counts, Status};
 
 use crate::proxy::admin::{admin, get, text, with_admin_and};
@@ -95,4 +98,33 @@ fn an_excerpt_has_only_the_waiting_senders_of_its_groups() {
     let status: Status = serde_json::from_slice(&answer.body).expect("it is a status");
     let waiting = status.endpoints[0].waiting.iter().map(|it| it.tenant.as_deref());
     assert_eq!(Vec::from_iter(waiting), [Some("west")]);
+}
+
+#[test]
+fn metrics_status_and_page_come_in_gzip_for_a_client_that_accepts_it() {
+    let fleet = Fleet::start(100);
+    let mut client = admin(&fleet.proxy);
+    let mut ask = |method: &str, path: &str, encoding: &str| {
+        let lines = format!("Host: a\r\nAccept: text/html\r\nAccept-Encoding: {encoding}\r\n");
+        client.send(format!("{method} {path} HTTP/1.1\r\n{lines}\r\n").as_bytes());
+        let answer = client.answer_to(method);
+        assert!(answer.head.contains("\r\nVary: Accept-Encoding\r\n"), "{}", answer.head);
+        (answer.head.contains("\r\nContent-Encoding: gzip\r\n"), answer.body)
+    };
+    for (path, part, ratio_min) in [
+        ("/metrics", "\nhighlander_sources{tenant=\"team-099\",group=\"\"} 2\n", 10),
+        ("/api/v1/status", "\"tenant\": \"team-099\"", 20),
+        ("/", "</script>", 2),
+    ] {
+        let (is_compressed, body) = ask("GET", path, "deflate, gzip");
+        let plain = read_to_string(GzDecoder::new(&body[..])).expect("it is text in gzip");
+        assert!(is_compressed && plain.contains(part), "{path}");
+        assert!(plain.len() > ratio_min * body.len(), "{path}: {} of {}", body.len(), plain.len());
+        assert_eq!(ask("HEAD", path, "gzip"), (true, Vec::new()));
+        for encoding in ["identity", "gzip;q=0, *"] {
+            let (is_compressed, body) = ask("GET", path, encoding);
+            assert!(!is_compressed && find(&body, part.as_bytes()).is_some(), "{path}: {encoding}");
+        }
+    }
+    assert_eq!(ask("GET", "/-/healthy", "gzip"), (false, b"healthy\n".to_vec()));
 }
