@@ -88,8 +88,8 @@ impl Fleet {
     /// Returns the value of a series at a time: counters that rise, sums of seconds, gauges of bytes, and the many
     /// that stay at 0 or 1.
     pub fn value(&self, series: usize, time_ms: i64) -> f64 {
-        let (random, [zeros, ones]) =
-            (random(series as u64), self.on_page(series).0.resting_eighths());
+        let (shape, PageSeries { labels, .. }) = self.on_page(series);
+        let (random, [zeros, ones]) = (random(series as u64), shape.resting_eighths());
         let (start, rate) = ((random >> 40) as f64, (random >> 8 & 0xff) as f64);
         let elapsed_s = (time_ms % 1_000_000_000 / 1000) as f64;
         match random & 7 {
@@ -99,7 +99,11 @@ impl Fleet {
             eighth if eighth < zeros + ones => 1.0,
             ..5 => start + rate * elapsed_s,
             5 | 6 => (start + rate * elapsed_s) * 0.001_37,
-            _ => 4096.0 * (start + rate * elapsed_s % 97.0).floor(),
+            // Only a gauge may fall. The proxy takes a falling counter for each replica's own, and fills it in no more.
+            _ if labels[0].1.ends_with("_bytes") => {
+                4096.0 * (start + rate * elapsed_s % 97.0).floor()
+            }
+            _ => 4096.0 * (start + rate * elapsed_s),
         }
     }
 
