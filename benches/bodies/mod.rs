@@ -1,6 +1,6 @@
 //! Requests of a [`fleet`], as a Prometheus sends them.
 
-#![allow(dead_code, reason = "each benchmark, and `perf/`, uses a part")]
+#![allow(dead_code, reason = "each benchmark uses a part")]
 
 pub mod fleet;
 pub mod pages;

@@ -3,26 +3,22 @@
 //! Only Mimir's labels tell them apart: their pods and targets have the same names. In the midst of the
 //! explosion each cluster gets a new target, and its first replica misses a scrape.
 
-use std::fmt::Write as _;
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::Duration;
-use std::{fs, thread};
+use std::rc::Rc;
 
 use argh::FromArgs;
-use highlander::wire::remote_write::v1::{self, Sample, WriteRequestBuilder};
+use tempfile::TempDir;
 
-use crate::endpoint::Endpoint;
-use crate::fault::{During, Fault};
-use crate::outage::sender::clock_ms;
-use crate::outage::storage::{Rounds, Series};
-use crate::outage::{gauge, poll_until};
-use crate::programs;
-use crate::replica::INTERVAL_MS;
-use crate::runner::http::Client;
-use crate::runner::{machine, proc};
-use crate::scale::Cluster;
+use crate::event_loop::{Task, now_ms, poll_until, sleep_until};
+use crate::fault::Fault;
+use crate::fleet::{INTERVAL_MS, SAMPLES};
+use crate::judge::{Judge, Rounds};
+use crate::machine;
+use crate::message::{Format, Message, Sample, SeriesKey};
+use crate::node::{self, Node};
+use crate::sender::Remote;
+use crate::storage::{Storage, Tenant};
 
 const ROUNDS: i64 = 16;
 const EXPLOSION: Range<i64> = 4..12;
@@ -30,8 +26,6 @@ const EXPLOSION: Range<i64> = 4..12;
 const CHANGE: i64 = 8;
 const TARGETS: usize = 10;
 const TARGET_SERIES: usize = 100;
-/// Prometheus' `max_samples_per_send`.
-const BATCH_SAMPLES: usize = 2000;
 /// The manual's figures: the ledger's bytes for a series, and the most that ledgers and held requests take of `--hold-memory`.
 const SERIES_BYTES: usize = 80;
 const HELD_FACTOR_MAX: f64 = 1.3;
@@ -46,105 +40,94 @@ pub struct Options {
     /// each node's --hold-memory in MiB; the explosion is ten times that (default 128)
     #[argh(option, default = "128")]
     hold_memory: usize,
-    /// the proxy's binary (default ../target/release/highlander, seen from this package)
+    /// the proxy's binary (default target/lto/highlander)
     #[argh(option)]
     highlander: Option<PathBuf>,
-    /// file for the results, which also go to stdout
-    #[argh(option)]
-    out: Option<PathBuf>,
 }
 
 /// One Prometheus, with one shard.
 struct Server {
     cluster: usize,
     replica: usize,
-    node: SocketAddr,
+    remote: Remote,
     start_ms: i64,
     /// Requests full of new series in each round of the explosion.
     floods: usize,
-    client: Option<Client>,
-    refused: usize,
 }
 
-pub fn run(options: &Options) -> Result<(), Fault> {
-    let Options { clusters, hold_memory, .. } = *options;
-    let (binary, storage) = (programs::binary(options.highlander.as_deref())?, Endpoint::start()?);
-    let mut text =
-        machine::describe("A gateway for a fleet", &[("proxy", binary.display().to_string())])?;
-    let flags = format!(
-        "--group-labels cluster --replica-labels __replica__ --hold-memory {hold_memory}MiB"
-    );
-    let mut gateway = Cluster::new(binary, storage.address, flags)?;
-    gateway.scale_to(2)?;
-    storage.keep();
+/// A series of a cluster. Id 0 is its target's `up`.
+#[derive(Clone, Copy)]
+struct Series {
+    target: usize,
+    id: usize,
+}
 
-    let (began_ms, floods) = (
-        clock_ms()?,
-        (10 * (hold_memory << 20) / SERIES_BYTES).div_ceil(BATCH_SAMPLES * EXPLOSION.count()),
+pub async fn run(options: &Options) -> Result<(), Fault> {
+    let Options { clusters, hold_memory, .. } = *options;
+    let program = node::program(options.highlander.as_deref())?;
+    println!("{}.\n", machine::describe()?);
+    let storage = Storage::start(vec![Tenant::default()], None)?;
+    let flags = format!(
+        "--remote http://{} --group-labels cluster --replica-labels __replica__ \
+         --hold-memory {hold_memory}MiB",
+        storage.address
     );
+    let folder = || TempDir::with_prefix("highlander-perf-");
+    let folders = [folder()?, folder()?];
+    let nodes = Node::start_all(&program, &flags, &folders.each_ref().map(TempDir::path)).await?;
+
+    let began_ms = now_ms();
     let start_ms = |cluster: usize| began_ms + INTERVAL_MS * cluster as i64 / (clusters as i64 + 1);
-    let servers = Vec::from_iter((0..=clusters).flat_map(|it| [(it, 0), (it, 1)]).map(
-        |(cluster, replica)| {
-            let (node, floods) = (
-                gateway.nodes[(cluster + replica) % 2].address,
-                if cluster == clusters { floods } else { 0 },
-            );
-            let server = Server {
+    let floods = (10 * (hold_memory << 20) / SERIES_BYTES).div_ceil(SAMPLES * EXPLOSION.count());
+    let (mut judge, answers, mut servers) = (Judge::default(), Rc::default(), Vec::new());
+    for cluster in 0..=clusters {
+        for series in (0..TARGETS).flat_map(Series::of_target).filter(|_| cluster < clusters) {
+            let first_ms = start_ms(cluster) + first_round(series.target) * INTERVAL_MS;
+            judge.expect(SeriesKey::of(borrowed(&series.labels(cluster, None))), first_ms);
+        }
+        for replica in 0..2 {
+            let mut server = Server {
                 cluster,
                 replica,
-                node,
+                remote: Remote::plain(nodes[(cluster + replica) % 2].address),
                 start_ms: start_ms(cluster) + replica as i64 * INTERVAL_MS / 3,
                 floods,
-                client: None,
-                refused: 0,
             };
-            thread::spawn(move || server.run())
-        },
-    ));
-    let mut targets = Vec::from_iter((0..clusters * TARGETS).map(|it| {
-        Series::new(TARGET_SERIES, start_ms(it / TARGETS) + first_round(it % TARGETS) * INTERVAL_MS)
-    }));
-    let (mut exploded, mut held, mut led) = (0, [0.0_f64; 2], [0; 2]);
-    poll_until(began_ms + (ROUNDS + 1) * INTERVAL_MS, || {
-        for body in storage.take() {
-            exploded += record(&body, &mut targets)?;
+            if cluster < clusters {
+                (server.floods, server.remote.answers) = (0, Rc::clone(&answers));
+            }
+            servers.push(Task::spawn(server.run()));
         }
-        for (number, node) in gateway.nodes.iter().enumerate() {
-            let page = Client::open(node.admin)?.get("/metrics")?;
-            held[number] =
-                held[number].max(gauge(&page, "highlander_hold_bytes ") / f64::from(1 << 20));
-            led[number] = page
-                .lines()
-                .filter(|it| it.starts_with("highlander_leader{") && it.ends_with(" 1"))
-                .count();
+    }
+    storage.tenants[0].judge_by(judge);
+
+    let (mut held, mut led) = ([0.0_f64; 2], [0.0; 2]);
+    let watch = async || {
+        for (number, node) in nodes.iter().enumerate() {
+            let metrics = node.metrics().await?;
+            held[number] = held[number].max(metrics.held_mib());
+            led[number] = metrics.sum("highlander_leader");
         }
         Ok(false)
-    })?;
+    };
+    poll_until(began_ms + (ROUNDS + 1) * INTERVAL_MS, watch).await?;
 
-    let refused = servers
-        .into_iter()
-        .take(2 * clusters)
-        .map(|it| it.join().expect("no server panics"))
-        .sum::<Result<usize, Fault>>()?;
-    let (mut rounds, sent) = (Rounds::default(), floods * BATCH_SAMPLES * EXPLOSION.count());
-    targets.iter().for_each(|it| rounds += it.rounds_until(began_ms + (ROUNDS - 1) * INTERVAL_MS));
-    let peaks = gateway
-        .nodes
-        .iter()
-        .map(|it| Ok(proc::peak_kib(it.child.pid())? / 1024))
-        .collect::<Result<Vec<_>, Fault>>()?;
-    let _ = write!(
-        text,
-        "\n* {clusters} clusters: {rounds}; {refused} requests refused\n* the explosion: {sent} series, {exploded} samples stored\n\
-         * by node: {led:?} groups led, at most {held:.0?} MiB of {hold_memory} held, at most {peaks:?} MiB resident\n"
+    let rounds = storage.tenants[0].rounds_until(began_ms + (ROUNDS - 1) * INTERVAL_MS);
+    // The judge is not told of the exploding pair: a full ledger may store its samples twice.
+    let (exploded, rounds) = (rounds.unexpected, Rounds { unexpected: 0, ..rounds });
+    let scrapes: i64 = (0..TARGETS).map(|target| ROUNDS - first_round(target)).sum();
+    let sent = (floods * SAMPLES * EXPLOSION.count() + scrapes as usize * TARGET_SERIES) as u64;
+    let refused = answers.borrow().refused;
+    let peaks = [nodes[0].process.peak_mib()?, nodes[1].process.peak_mib()?];
+    println!("* {clusters} clusters: {rounds}; {refused} requests refused");
+    println!("* the exploding pair: {sent} samples scraped by each replica, {exploded} stored");
+    println!(
+        "* by node: {led:.0?} groups led, at most {held:.0?} MiB of {hold_memory} held, \
+         at most {peaks:.0?} MiB resident"
     );
-    println!("{text}");
-    if let Some(out) = &options.out {
-        fs::write(out, &text).during(out.display())?;
-    }
     let is_bounded = held.iter().all(|it| *it <= HELD_FACTOR_MAX * hold_memory as f64);
     let is_well =
-        rounds.is_whole() && refused == 0 && exploded >= sent && !led.contains(&0) && is_bounded;
+        rounds.is_whole() && refused == 0 && exploded >= sent && !led.contains(&0.0) && is_bounded;
     is_well.then_some(()).ok_or_else(|| Fault("a cluster is harmed, or a bound is broken".into()))
 }
 
@@ -152,95 +135,49 @@ fn first_round(target: usize) -> i64 {
     if target + 1 == TARGETS { CHANGE } else { 0 }
 }
 
-/// Judges a stored body, in which each value is its series' number. Returns the explosion's samples.
-fn record(body: &[u8], targets: &mut [Series]) -> Result<usize, Fault> {
-    let (message, mut exploded) =
-        (snap::raw::Decoder::new().decompress_vec(body).during("a body")?, 0);
-    let walked = v1::walk(&message, &mut |series| {
-        for Sample { value, timestamp_ms } in series.samples() {
-            match (value as usize).checked_sub(1) {
-                Some(number) => targets
-                    .get_mut(number / TARGET_SERIES)
-                    .into_iter()
-                    .for_each(|it| it.add(number % TARGET_SERIES, timestamp_ms)),
-                None => exploded += usize::from(value == 0.0),
-            }
-        }
-    });
-    walked.during("a body").map(|()| exploded)
-}
-
 impl Server {
-    /// Returns the number of refused requests.
-    fn run(mut self) -> Result<usize, Fault> {
+    async fn run(self) {
+        let mut link = self.remote.link();
         for round in 0..ROUNDS {
             let time_ms = self.start_ms + round * INTERVAL_MS;
-            thread::sleep(Duration::from_millis((time_ms - clock_ms()?).max(0) as u64));
-            for flood in (0..self.floods).filter(|_| EXPLOSION.contains(&round)) {
-                let first = (round as usize * self.floods + flood) * BATCH_SAMPLES;
-                self.deliver(
-                    (first..first + BATCH_SAMPLES).map(|id| (1, TARGET_SERIES + id, 0)),
-                    time_ms,
-                )?;
-            }
-            let (first, missed) = (
-                self.cluster * TARGETS * TARGET_SERIES + 1,
-                usize::from((round, self.replica) == (CHANGE, 0)),
-            );
+            sleep_until(time_ms).await;
+            let flood = |flood: usize| {
+                let first = TARGET_SERIES + (round as usize * self.floods + flood) * SAMPLES;
+                Vec::from_iter((first..first + SAMPLES).map(|id| Series { target: 1, id }))
+            };
+            let floods = (0..self.floods).filter(|_| EXPLOSION.contains(&round)).map(flood);
+            let missed = usize::from((round, self.replica) == (CHANGE, 0));
             let targets = (missed..TARGETS).filter(|it| round >= first_round(*it));
-            self.deliver(
-                targets.flat_map(|it| {
-                    (0..TARGET_SERIES)
-                        .rev()
-                        .map(move |id| (it, id, first + it * TARGET_SERIES + id))
-                }),
-                time_ms,
-            )?;
+            for batch in floods.chain([targets.flat_map(Series::of_target).collect()]) {
+                let mut message = Message::new(Format::V1);
+                for series in &batch {
+                    let labels = series.labels(self.cluster, Some(self.replica));
+                    message.push(borrowed(&labels), Sample { value: 1.0, time_ms });
+                }
+                self.remote.deliver(&mut link, message.finish().into(), batch.len()).await;
+            }
         }
-        Ok(self.refused)
+    }
+}
+
+impl Series {
+    /// Returns the series of a target, with `up` last.
+    fn of_target(target: usize) -> impl Iterator<Item = Series> {
+        (0..TARGET_SERIES).rev().map(move |id| Series { target, id })
     }
 
-    /// Pushes series, each given by target, id and value, until they are taken or the run ends. Id 0 is `up`.
-    fn deliver(
-        &mut self,
-        series: impl Iterator<Item = (usize, usize, usize)>,
-        timestamp_ms: i64,
-    ) -> Result<(), Fault> {
-        let (mut message, replica, cluster) = (
-            WriteRequestBuilder::new(),
-            format!("prometheus-k8s-{}", self.replica),
-            format!("cluster-{}", self.cluster),
-        );
-        for (target, id, value) in series {
-            let (name, instance, path) = (
-                if id == 0 { "up" } else { "open_requests" },
-                format!("app-{target}:8080"),
-                format!("/item/{id}"),
-            );
-            let labels = [
-                ("__name__", name),
-                ("__replica__", &replica),
-                ("cluster", &cluster),
-                ("instance", &instance),
-                ("job", "app"),
-                ("path", &path),
-            ];
-            message.push(
-                &labels[..labels.len() - usize::from(id == 0)],
-                &[Sample { value: value as f64, timestamp_ms }],
-            );
-        }
-        let body = snap::raw::Encoder::new().compress_vec(&message.finish()).during("a body")?;
-        while clock_ms()? < self.start_ms + ROUNDS * INTERVAL_MS {
-            let mut client = self.client.take().map_or_else(|| Client::open(self.node), Ok)?;
-            let answer = client.push_as("fleet", "/api/v1/push", &body).ok();
-            self.client = answer.as_ref().filter(|it| !it.closes).map(|_| client);
-            if answer.is_some_and(|it| it.status < 300) {
-                break;
-            }
-            self.refused += 1;
-            thread::sleep(Duration::from_secs(1));
-        }
-        Ok(())
+    fn labels(self, cluster: usize, replica: Option<usize>) -> Vec<(&'static str, String)> {
+        let Series { target, id } = self;
+        let mut labels = vec![("__name__", if id == 0 { "up" } else { "open_requests" }.into())];
+        labels.extend(replica.map(|it| ("__replica__", format!("prometheus-k8s-{it}"))));
+        labels.push(("cluster", format!("cluster-{cluster}")));
+        labels.push(("instance", format!("app-{target}:8080")));
+        labels.push(("job", "app".into()));
+        labels.extend((id > 0).then(|| ("path", format!("/item/{id}"))));
+        labels
     }
+}
+
+fn borrowed<'a>(labels: &'a [(&str, String)]) -> impl Iterator<Item = (&'a str, &'a str)> {
+    labels.iter().map(|(name, value)| (*name, value.as_str()))
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Folders with pages, below the folder of README.md.
-const FOLDERS: &[&str] = &["", "docs", "dist", "perf", "perf/results", "fuzz"];
+const FOLDERS: &[&str] = &["", "docs", "dist", "perf", "fuzz"];
 
 /// All pages of a documentation whose README.md lies in `root`.
 pub fn pages(root: &Path) -> Vec<PathBuf> {
