@@ -1045,19 +1045,19 @@ fn a_standbys_scrape_that_is_not_stored_does_not_cover_a_third_replicas() {
 #[test]
 fn a_request_that_comes_again_after_later_ones_is_sent_only_if_its_round_is_lacked() {
     let mut scene = Scene::empty();
-    for second in [0, 16, 32, 48, 64, 80] {
+    for second in (0..=160).step_by(16) {
         scene.deliver(A, &[scraped(7, second), up(second)]);
         if second != 48 {
             scene.deliver(A, &[scraped(8, second)]);
         }
     }
     scene.drain_at(200);
-    let stored = [scraped(7, 48), scraped(8, 48), scraped(7, 50)].map(|sample| {
+    let stored = [scraped(7, 144), scraped(7, 48), scraped(8, 48), scraped(7, 50)].map(|sample| {
         let before = scene.counts(A).stored;
         scene.deliver(A, &[sample]);
         scene.counts(A).stored - before
     });
-    assert_eq!(stored, [0, 1, 1], "a copy, a request that was held up, and a backfill");
+    assert_eq!(stored, [0, 0, 1, 1], "two copies, a request that was held up, and a backfill");
 }
 
 #[test]

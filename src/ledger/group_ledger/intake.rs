@@ -622,13 +622,15 @@ impl GroupLedger {
         is_older
     }
 
-    /// Returns whether the promoted source's sample is from a recent scrape of its own, and so no
+    /// Returns whether the promoted source's sample is from a scrape of its own, and so no
     /// backfill. A stalled node or balancer may pass a request on after its sender has retried it.
     fn is_of_known_scrape(&self, link: Link) -> bool {
         let (HeldSample { scope, time, .. }, source) =
             (self.held[link], self.held[link.request].source);
-        let mut logs = self.targets.ups(scope).filter_map(|up| up.log(source));
-        self.sources.is_promoted(source) && logs.any(|it| it.scrape_at(time).is_some())
+        let mut logs =
+            self.targets.ups(scope).filter_map(|up| Some((up.log(source)?, up.interval())));
+        self.sources.is_promoted(source)
+            && logs.any(|(it, interval)| it.has_scrape_at(time, interval))
     }
 
     /// Returns whether no other source's sample can have been stored in this sample's round.

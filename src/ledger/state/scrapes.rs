@@ -344,6 +344,17 @@ impl ScrapeLog {
         self.recent.iter().find(|it| it.0 == time).map(|it| it.1)
     }
 
+    /// Returns whether this is the time of one of the source's scrapes. Those before the recent ones
+    /// are known by their rhythm, which a scraper keeps within a hundredth of its interval.
+    pub fn has_scrape_at(&self, time: i64, interval: Option<Interval>) -> bool {
+        let is_in_rhythm = |(stretch, Interval { ms, .. }): (GoodScrapeSpan, Interval)| {
+            let slack = ms / 100;
+            time <= stretch.last && (stretch.last - time + slack) % ms.max(1) <= 2 * slack
+        };
+        self.scrape_at(time).is_some()
+            || self.stretch_up_to(time).zip(interval).is_some_and(is_in_rhythm)
+    }
+
     /// Returns the time of the last recent scrape in this range that was good.
     pub fn good_scrape_in(&self, times: std::ops::Range<i64>) -> Option<i64> {
         self.recent.iter().find(|it| it.1 == Kind::Value && times.contains(&it.0)).map(|it| it.0)
