@@ -5,5 +5,6 @@
 //! `tests/real/relabel.rs` compares the two.
 
 mod go_syntax;
+mod memory;
 pub mod pattern;
 pub mod rule;

@@ -1,17 +1,12 @@
 //! The rules of relabelling, and their effect on the labels of one series.
 
-use std::borrow::Cow;
-
 use md5::{Digest, Md5};
-use twox_hash::XxHash3_64;
 
+use crate::relabel::memory::{Effect, Memory, is_same};
 use crate::relabel::pattern::{Pattern, TooLong};
+use crate::wire::remote_write::label_text::LabelText;
 use crate::wire::remote_write::relabelled::ChangedLabel;
 
-/// Slots for the matches of one rule. A request has a few dozen label names, and its metrics come in runs.
-const REMEMBERED_MATCHES: usize = 64;
-/// Longer texts are not remembered: 2000 rules would each keep 64 of them.
-const REMEMBERED_BYTES_MAX: usize = 256;
 /// Rules may add this to a series' labels, besides three copies of them. Mimir takes 30 labels of 2 KiB.
 const GROWTH_BYTES_MAX: usize = 64 << 10;
 /// The most labels that rules may set in one series. Each costs a pass over the others.
@@ -48,105 +43,140 @@ pub enum Action {
     Uppercase,
 }
 
-/// Applies rules to the series of one request.
-pub struct Relabeller<'r> {
-    rules: Vec<(&'r Rule, Matches)>,
+/// Applies one list of rules to any number of series.
+#[derive(Debug, Default)]
+pub struct Relabeller {
+    memory: Memory,
     /// The joined values of a rule's source labels.
-    input: Vec<u8>,
+    joined: Vec<u8>,
 }
 
-/// Recent texts, and whether one rule's pattern has matched them.
-struct Matches([(Vec<u8>, Option<bool>); REMEMBERED_MATCHES]);
-
-/// The labels of a series, in the order in which Prometheus visits them: the untouched ones by name, and then
-/// those that rules have set. The order decides if `labelmap` gives two labels one name.
+/// The labels of a series. Prometheus visits the untouched ones by name, and then those that rules have set, in
+/// that order. It decides if `labelmap` gives two labels one name.
 struct Labels<'l, 'm> {
-    untouched: &'l mut Vec<ChangedLabel<'m>>,
-    set: Vec<ChangedLabel<'m>>,
-    /// The limit on the names and values in `set`, and on each text that a rule builds.
+    all: &'l mut Vec<ChangedLabel<'m>>,
+    /// The number of labels at the end of `all` that rules have set.
+    set: usize,
+    /// The limit on the names and values that rules set, and on each text that a rule builds.
     bytes_max: usize,
 }
 
-impl<'r> Relabeller<'r> {
-    pub fn new(rules: &'r [Rule]) -> Relabeller<'r> {
-        let with_matches =
-            |rule| (rule, Matches([const { (Vec::new(), None) }; REMEMBERED_MATCHES]));
-        Relabeller { rules: rules.iter().map(with_matches).collect(), input: Vec::new() }
-    }
-
+impl Relabeller {
     /// Returns false if the series is dropped. Otherwise its labels are sorted, and there is at least one.
-    pub fn apply(&mut self, untouched: &mut Vec<ChangedLabel<'_>>) -> Result<bool, Overgrown> {
-        let bytes_max = 3 * bytes_of(untouched) + GROWTH_BYTES_MAX;
-        let mut labels = Labels { untouched, set: Vec::new(), bytes_max };
-        for (index, (rule, matches)) in self.rules.iter_mut().enumerate() {
-            self.input.clear();
-            for (at, name) in rule.source_labels.iter().enumerate() {
-                self.input.extend_from_slice(if at > 0 { rule.separator.as_bytes() } else { b"" });
-                self.input.extend_from_slice(labels.value(name));
-                if self.input.len() > bytes_max {
-                    return Err(Overgrown(index));
-                }
-            }
-            if !rule.apply(&self.input, &mut labels, matches).map_err(|TooLong| Overgrown(index))? {
+    /// Each call must have the same rules.
+    pub fn apply(
+        &mut self,
+        rules: &[Rule],
+        all: &mut Vec<ChangedLabel<'_>>,
+    ) -> Result<bool, Overgrown> {
+        let bytes_max = 3 * bytes_of(all) + GROWTH_BYTES_MAX;
+        let mut labels = Labels { all, set: 0, bytes_max };
+        for (index, rule) in rules.iter().enumerate() {
+            if !self.apply_one((index, rule), &mut labels).map_err(|TooLong| Overgrown(index))? {
                 return Ok(false);
             }
         }
-        labels.untouched.append(&mut labels.set);
         labels.tidy();
-        Ok(!labels.untouched.is_empty())
+        Ok(!labels.all.is_empty())
+    }
+
+    /// Returns false if the series is dropped.
+    #[inline]
+    fn apply_one(
+        &mut self,
+        (index, rule): (usize, &Rule),
+        labels: &mut Labels<'_, '_>,
+    ) -> Result<bool, TooLong> {
+        let (Relabeller { memory, joined }, bytes_max) = (self, labels.bytes_max);
+        let mut effect = |place, text: &[u8]| {
+            memory.effect((index, place), text, || rule.effect_on(text, bytes_max))
+        };
+        match rule.action {
+            Action::Keep | Action::Drop => {
+                let is_match = effect(0, rule.input(labels, joined)?)?.is_match();
+                return Ok(is_match == (rule.action == Action::Keep));
+            }
+            Action::KeepEqual | Action::DropEqual => {
+                let is_equal = labels.value(&rule.target_label) == rule.input(labels, joined)?;
+                return Ok(is_equal == (rule.action == Action::KeepEqual));
+            }
+            Action::Replace | Action::Lowercase | Action::Uppercase | Action::HashMod => {
+                if let Effect::Label(name, value) = effect(0, rule.input(labels, joined)?)? {
+                    labels.set(name.into(), value.into())?;
+                }
+            }
+            Action::LabelMap => {
+                let mut mapped = Vec::new();
+                for (place, (name, value)) in labels.all.iter().enumerate() {
+                    if !value.is_empty()
+                        && let Effect::Label(new_name, _) = effect(place, name)?
+                    {
+                        mapped.push((labels.rank(place).cloned(), new_name, value.clone()));
+                    }
+                }
+                mapped.sort_by(|(one, ..), (other, ..)| match (one, other) {
+                    (Some(one), Some(other)) => one.cmp(other),
+                    _ => other.is_some().cmp(&one.is_some()),
+                });
+                mapped.into_iter().try_for_each(|(_, name, it)| labels.set(name.into(), it))?;
+            }
+            Action::LabelDrop | Action::LabelKeep => {
+                let keeps = rule.action == Action::LabelKeep;
+                labels.retain(|place, name| {
+                    effect(place, name).is_ok_and(|it| it.is_match() == keeps)
+                });
+            }
+        }
+        Ok(true)
     }
 }
 
 impl Rule {
-    /// Returns false if the series is dropped.
-    fn apply(
+    /// Returns the values of the source labels, which are joined in `joined` if there are several.
+    #[inline]
+    fn input<'i>(
         &self,
-        input: &[u8],
-        labels: &mut Labels<'_, '_>,
-        matches: &mut Matches,
-    ) -> Result<bool, TooLong> {
-        let Rule { regex, target_label, replacement, .. } = self;
-        let (target, mut is_match) =
-            (|| target_label.clone().into_bytes(), |text: &[u8]| matches.check(regex, text));
-        match self.action {
-            Action::Keep => return Ok(is_match(input)),
-            Action::Drop => return Ok(!is_match(input)),
-            Action::KeepEqual => return Ok(labels.value(target_label) == input),
-            Action::DropEqual => return Ok(labels.value(target_label) != input),
-            Action::Replace if !is_match(input) => {}
-            Action::Replace if !target_label.contains('$') && !replacement.contains('$') => {
-                labels.set(target(), replacement.clone().into())?
-            }
-            Action::Replace => {
-                let templates = [target_label.as_str(), replacement];
-                if let Some([name, value]) = regex.expand(input, templates, labels.bytes_max) {
-                    labels.set(name?, value?)?;
-                }
-            }
-            Action::Lowercase => {
-                labels.set(target(), map_letters(input, |it| it.to_lowercase().next()))?
-            }
-            // Go maps a letter to one letter, so it leaves `ß` as it is.
-            Action::Uppercase => labels.set(
-                target(),
-                map_letters(input, |it| Some(it.to_uppercase()).filter(|it| it.len() == 1)?.next()),
-            )?,
-            Action::HashMod => {
-                let last_half = u128::from_be_bytes(Md5::digest(input).into()) as u64;
-                labels.set(target(), (last_half % self.modulus).to_string().into())?;
-            }
-            Action::LabelMap => {
-                labels.tidy();
-                let matching = labels.iter().filter(|(name, _)| is_match(name));
-                for (name, value) in Vec::from_iter(matching.cloned()) {
-                    let name = regex.replace_all(&name, replacement, labels.bytes_max)?;
-                    labels.set(name, value.into_owned())?;
-                }
-            }
-            Action::LabelDrop => labels.retain(|name| !is_match(name)),
-            Action::LabelKeep => labels.retain(is_match),
+        labels: &'i Labels<'_, '_>,
+        joined: &'i mut Vec<u8>,
+    ) -> Result<&'i [u8], TooLong> {
+        if let [name] = &self.source_labels[..] {
+            return Ok(labels.value(name));
         }
-        Ok(true)
+        joined.clear();
+        for (at, name) in self.source_labels.iter().enumerate() {
+            joined.extend_from_slice(if at > 0 { self.separator.as_bytes() } else { b"" });
+            joined.extend_from_slice(labels.value(name));
+            if joined.len() > labels.bytes_max {
+                return Err(TooLong);
+            }
+        }
+        Ok(joined)
+    }
+
+    /// `text` is the rule's input, or a label's name for the actions on names.
+    fn effect_on(&self, text: &[u8], bytes_max: usize) -> Result<Effect, TooLong> {
+        let Rule { regex, target_label, replacement, .. } = self;
+        let target = |value: Vec<u8>| Effect::Label(target_label.as_bytes().into(), value.into());
+        Ok(match self.action {
+            Action::Lowercase => target(map_letters(text, |it| it.to_lowercase().next())),
+            // Go maps a letter to one letter, so it leaves `ß` as it is.
+            Action::Uppercase => target(map_letters(text, |it| {
+                Some(it.to_uppercase()).filter(|it| it.len() == 1)?.next()
+            })),
+            Action::HashMod => {
+                let last_half = u128::from_be_bytes(Md5::digest(text).into()) as u64;
+                target((last_half % self.modulus).to_string().into())
+            }
+            _ if !regex.is_match(text) => Effect::NoMatch,
+            Action::Replace => match regex.expand(text, [target_label, replacement], bytes_max) {
+                Some([name, value]) => Effect::Label(name?.into(), value?.into()),
+                None => Effect::NoMatch,
+            },
+            Action::LabelMap => {
+                Effect::Label(regex.replace_all(text, replacement, bytes_max)?.into(), [].into())
+            }
+            _ => Effect::Match,
+        })
     }
 
     /// Returns whether the rule may give a series this label.
@@ -162,51 +192,58 @@ impl Rule {
     }
 }
 
-impl Matches {
-    fn check(&mut self, pattern: &Pattern, text: &[u8]) -> bool {
-        if text.len() > REMEMBERED_BYTES_MAX {
-            return pattern.is_match(text);
-        }
-        let (known, is_match) =
-            &mut self.0[XxHash3_64::oneshot(text) as usize % REMEMBERED_MATCHES];
-        if known != text {
-            text.clone_into(known);
-            *is_match = None;
-        }
-        *is_match.get_or_insert_with(|| pattern.is_match(text))
-    }
-}
-
 impl<'m> Labels<'_, 'm> {
-    fn iter(&self) -> impl Iterator<Item = &ChangedLabel<'m>> {
-        self.untouched.iter().chain(&self.set)
+    #[inline]
+    fn value(&self, name: &str) -> &[u8] {
+        self.all.iter().find(|it| is_same(&it.0, name.as_bytes())).map_or(b"", |it| &it.1)
     }
 
-    fn value(&self, name: &str) -> &[u8] {
-        self.iter().find(|it| *it.0 == *name.as_bytes()).map_or(b"", |it| &it.1)
+    fn untouched(&self) -> usize {
+        self.all.len() - self.set
+    }
+
+    /// Returns the name by which the label at this place is ordered, unless a rule has set it.
+    fn rank(&self, place: usize) -> Option<&LabelText<'m>> {
+        self.all[..self.untouched()].get(place).map(|it| &it.0)
     }
 
     /// An empty value removes the label, and an empty name has no effect.
-    fn set(&mut self, name: Vec<u8>, value: Vec<u8>) -> Result<(), TooLong> {
-        self.untouched.retain(|it| it.0 != name);
-        match self.set.iter_mut().find(|it| it.0 == name) {
-            _ if name.is_empty() || value.is_empty() => self.set.retain(|it| it.0 != name),
-            Some(label) => label.1 = Cow::Owned(value),
-            None => self.set.push((name.into(), value.into())),
+    fn set(&mut self, name: LabelText<'m>, value: LabelText<'m>) -> Result<(), TooLong> {
+        let (untouched, is_kept) = (self.untouched(), !name.is_empty() && !value.is_empty());
+        if self.all.iter().any(|it| is_same(&it.0, &name)) {
+            self.retain(|place, other| !is_same(other, &name) || is_kept && place >= untouched);
         }
-        let fits = self.set.len() <= SET_LABELS_MAX && bytes_of(&self.set) <= self.bytes_max;
+        let untouched = self.untouched();
+        match self.all[untouched..].iter_mut().find(|it| is_same(&it.0, &name)) {
+            Some(label) => label.1 = value,
+            None if is_kept => {
+                self.all.push((name, value));
+                self.set += 1;
+            }
+            None => {}
+        }
+        let fits = self.set <= SET_LABELS_MAX && bytes_of(&self.all[untouched..]) <= self.bytes_max;
         fits.then_some(()).ok_or(TooLong)
     }
 
-    fn retain(&mut self, mut stays: impl FnMut(&[u8]) -> bool) {
-        self.untouched.retain(|it| stays(&it.0));
-        self.set.retain(|it| stays(&it.0));
+    /// `stays` gets each label's place and name.
+    fn retain(&mut self, mut stays: impl FnMut(usize, &[u8]) -> bool) {
+        let (untouched, mut places) = (self.untouched(), 0..);
+        self.all.retain(|(name, _)| {
+            let place = places.next().unwrap_or_default();
+            let stays = stays(place, name);
+            self.set -= usize::from(!stays && place >= untouched);
+            stays
+        });
     }
 
-    /// Sorts the untouched labels and removes empty ones. Most series are dropped before this is needed.
+    /// Sorts the labels and removes empty ones.
     fn tidy(&mut self) {
-        self.untouched.retain(|it| !it.1.is_empty());
-        self.untouched.sort_by(|one, other| one.0.cmp(&other.0));
+        self.all.retain(|it| !it.1.is_empty());
+        // The first byte nearly always decides, and saves a call.
+        self.all.sort_by(|(one, _), (other, _)| {
+            one.first().cmp(&other.first()).then_with(|| one.cmp(other))
+        });
     }
 }
 
@@ -235,7 +272,8 @@ mod tests {
     }
 
     fn apply(rules: &[Rule], path_bytes: usize) -> Result<bool, Overgrown> {
-        Relabeller::new(rules).apply(&mut vec![(b"path".into(), vec![b'a'; path_bytes].into())])
+        let path = vec![b'a'; path_bytes];
+        Relabeller::default().apply(rules, &mut vec![(b"path"[..].into(), path[..].into())])
     }
 
     #[test]

@@ -3,8 +3,8 @@
 //! Queues and the ledger keep requests as they came, so a reload also changes what a backlog stores.
 
 use std::cell::RefCell;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use crate::relabel::rule::{Overgrown, Relabeller, Rule};
 use crate::wire::remote_write::encoding::Decoder;
@@ -16,6 +16,8 @@ use crate::wire::remote_write::write_request::WriteRequest;
 thread_local! {
     /// Clearing new memory for each request would cost as much as decoding it.
     static BUFFERS: RefCell<(Decoder, BlockEncoder)> = RefCell::default();
+    /// One for the rules of each endpoint. It remembers their effects from request to request.
+    static RELABELLERS: RefCell<Vec<(Weak<[Rule]>, Relabeller)>> = RefCell::default();
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +31,7 @@ pub enum RelabelError {
 /// All accesses are relaxed: the counter guards no other data.
 #[derive(Debug, Default)]
 pub struct Relabelling {
-    pub rules: Vec<Rule>,
+    pub rules: Arc<[Rule]>,
     /// Shared with the endpoint's successors after reloads.
     dropped_samples: Arc<AtomicU64>,
 }
@@ -37,7 +39,7 @@ pub struct Relabelling {
 impl Relabelling {
     pub fn new(rules: Vec<Rule>, before: Option<&Relabelling>) -> Relabelling {
         let dropped_samples = before.map(|it| it.dropped_samples.clone()).unwrap_or_default();
-        Relabelling { rules, dropped_samples }
+        Relabelling { rules: rules.into(), dropped_samples }
     }
 
     /// Returns the request for the endpoint, unless nothing is left of it, and the number of dropped samples.
@@ -69,16 +71,26 @@ impl Relabelling {
         request: &WriteRequest,
         bytes_max: usize,
     ) -> Result<Relabelled, RelabelError> {
-        let (mut relabeller, mut error) = (Relabeller::new(&self.rules), RelabelError::Unreadable);
+        let (mut relabeller, mut error) = (self.take_relabeller(), RelabelError::Unreadable);
         let relabelled = BUFFERS.with_borrow_mut(|(decoder, _)| {
             relabelled(request.protocol(), &request.message(decoder, bytes_max)?, bytes_max, |it| {
-                relabeller.apply(it).map_err(|Overgrown(rule)| {
+                relabeller.apply(&self.rules, it).map_err(|Overgrown(rule)| {
                     error = RelabelError::Overgrown(rule);
                     BodyError::LabelsTooLong
                 })
             })
         });
+        RELABELLERS.with_borrow_mut(|all| all.push((Arc::downgrade(&self.rules), relabeller)));
         relabelled.map_err(|_| error)
+    }
+
+    /// Takes this thread's relabeller for the rules, and drops those of rules that a reload has replaced.
+    fn take_relabeller(&self) -> Relabeller {
+        RELABELLERS.with_borrow_mut(|all| {
+            all.retain(|(rules, _)| rules.strong_count() > 0);
+            let place = all.iter().position(|it| it.0.ptr_eq(&Arc::downgrade(&self.rules)));
+            place.map(|it| all.swap_remove(it).1).unwrap_or_default()
+        })
     }
 
     pub fn on_dropped(&self, samples: u64) {

@@ -3,8 +3,6 @@
 //! The labels take the way that a sample takes: the series' own, the external ones that it lacks,
 //! the sender's `write_relabel_configs`, the removal of replica labels, and the endpoint's rules.
 
-use std::borrow::Cow;
-
 use super::job::{Entry, Job, Replica};
 use super::series::Labels;
 use crate::relabel::rule::{Action, Relabeller, Rule};
@@ -29,8 +27,8 @@ pub struct Naming {
 /// A [`Naming`] at work. It remembers recent matches of the rules.
 pub struct Namer<'n> {
     naming: &'n Naming,
-    entries: Vec<Relabeller<'n>>,
-    endpoint: Relabeller<'n>,
+    entries: Vec<(&'n [Rule], Relabeller)>,
+    endpoint: (&'n [Rule], Relabeller),
 }
 
 impl Naming {
@@ -62,8 +60,9 @@ impl Naming {
     }
 
     pub fn namer(&self) -> Namer<'_> {
-        let entries = self.entries.iter().map(|it| Relabeller::new(&it.rules)).collect();
-        Namer { naming: self, entries, endpoint: Relabeller::new(&self.endpoint_rules) }
+        let entries =
+            self.entries.iter().map(|it| (&it.rules[..], Relabeller::default())).collect();
+        Namer { naming: self, entries, endpoint: (&self.endpoint_rules, Relabeller::default()) }
     }
 
     pub fn without_ignored(&self, own: &Labels) -> Labels {
@@ -114,12 +113,12 @@ impl Namer<'_> {
     }
 }
 
-fn relabelled(relabeller: &mut Relabeller<'_>, labels: &Labels) -> Option<Labels> {
+fn relabelled((rules, relabeller): &mut (&[Rule], Relabeller), labels: &Labels) -> Option<Labels> {
     let mut labels =
         Vec::from_iter(labels.iter().map(|it| (it.0.as_bytes().into(), it.1.as_bytes().into())));
-    let text = |it: &Cow<'_, [u8]>| String::from_utf8_lossy(it).into_owned();
+    let text = |it: &[u8]| String::from_utf8_lossy(it).into_owned();
     // No storage has a series that the rules have overgrown.
-    (relabeller.apply(&mut labels) == Ok(true))
+    (relabeller.apply(rules, &mut labels) == Ok(true))
         .then(|| labels.iter().map(|it| (text(&it.0), text(&it.1))).collect())
 }
 

@@ -35,7 +35,7 @@ pub fn repair(
     let bytes = encoding::decode(request.body(), decoded_bytes_max)?;
     let (protocol, mut repaired, mut has_sorted) = (request.protocol(), Repaired::default(), false);
     let valid = relabelled(protocol, &bytes, decoded_bytes_max, |labels| {
-        if !labels.is_sorted_by(|one, next| one.0 <= next.0) {
+        if !labels.is_sorted_by(|one, next| *one.0 <= *next.0) {
             labels.sort_by(|one, next| one.0.cmp(&next.0));
             has_sorted = true;
         }

@@ -14,6 +14,7 @@ pub mod group_labels;
 pub mod identity;
 pub mod invalid_series;
 pub mod label_cache;
+pub mod label_text;
 pub mod labels;
 mod new_symbols;
 pub mod points;

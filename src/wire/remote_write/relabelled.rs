@@ -4,10 +4,10 @@
 //! the endpoint the names and values that were dropped. The metadata entries of version 1 have no labels, and
 //! stay, as they do in Prometheus.
 
-use std::borrow::Cow;
 use std::ops::Range;
 
 use super::error::BodyError;
+use super::label_text::LabelText;
 use super::labels::{
     LABELS_MAX, SERIES_LABELS, Symbols, each_label, put_all_but_labels, put_label,
 };
@@ -25,7 +25,7 @@ const METADATA_REFERENCES: [u32; 2] = [3, 4];
 const EXPANSION_MAX: usize = 32;
 
 /// A label's name and value, from the message or from a rule.
-pub type ChangedLabel<'m> = (Cow<'m, [u8]>, Cow<'m, [u8]>);
+pub type ChangedLabel<'m> = (LabelText<'m>, LabelText<'m>);
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Relabelled {
@@ -47,9 +47,12 @@ pub fn relabelled<'m>(
     let mut table = SymbolTable {
         old: (message, &Symbols::of(protocol, message)?),
         new: NewSymbols::default(),
+        last: Vec::new(),
+        packed: Vec::new(),
         bytes_left: decoded_bytes_max.saturating_mul(EXPANSION_MAX),
     };
-    let (mut out, mut entry, mut labels) = (Vec::new(), Vec::new(), Vec::new());
+    let mut out = Vec::with_capacity(message.len() + message.len() / 4);
+    let (mut entry, mut labels) = (Vec::new(), Vec::new());
     let (mut samples, mut dropped) = (0, Vec::<Range<usize>>::new());
     let mut fields = Fields::of(message);
     while let Some((number, value, whole)) = fields.next_with_bytes().transpose()? {
@@ -90,6 +93,10 @@ pub fn relabelled<'m>(
 struct SymbolTable<'m, 's> {
     old: (&'m [u8], &'s Symbols),
     new: NewSymbols<'m>,
+    /// The texts of the last series with their new numbers. The next one has most at the same places.
+    last: Vec<(LabelText<'m>, u64)>,
+    /// A buffer for the references of one series.
+    packed: Vec<u8>,
     /// Bounds the work on a message that refers to one long symbol again and again.
     bytes_left: usize,
 }
@@ -142,12 +149,20 @@ impl<'m> SymbolTable<'m, '_> {
     }
 
     fn put_labels(&mut self, out: &mut Vec<u8>, labels: &mut Vec<ChangedLabel<'m>>) {
-        let mut packed = Vec::with_capacity(4 * labels.len());
-        labels
-            .drain(..)
-            .flat_map(<[_; 2]>::from)
-            .for_each(|text| put_varint(&mut packed, self.new.number(text)));
-        put_bytes(out, SERIES_LABELS, &packed);
+        self.packed.clear();
+        for (place, text) in labels.drain(..).flat_map(<[_; 2]>::from).enumerate() {
+            let last = self.last.get(place).filter(|it| std::ptr::eq(&*it.0, &*text));
+            let number = last.map(|it| it.1).unwrap_or_else(|| {
+                let number = self.new.number(text.clone());
+                match self.last.get_mut(place) {
+                    Some(last) => *last = (text, number),
+                    None => self.last.push((text, number)),
+                }
+                number
+            });
+            put_varint(&mut self.packed, number);
+        }
+        put_bytes(out, SERIES_LABELS, &self.packed);
     }
 
     fn put_metadata(&mut self, out: &mut Vec<u8>, metadata: &[u8]) -> Result<(), BodyError> {
@@ -224,7 +239,7 @@ mod tests {
         };
         let [old, new] = [b"a", b"b"].map(|it| message(&[(1, &series(it)), (3, &[0x08, 1])]));
         let result = relabelled(Protocol::V1, &old, 1000, |labels| {
-            labels[0].1 = b"b".into();
+            labels[0].1 = b"b"[..].into();
             Ok(true)
         });
         assert_eq!(result.map(|it| it.message), Ok(new));
