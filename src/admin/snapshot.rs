@@ -152,7 +152,7 @@ pub fn process(state: &AdminState) -> Process {
     // Relaxed: the values guard no other data.
     let cores = state.cores.iter().map(|core| Core {
         connections: core.load.connections.load(Ordering::Relaxed),
-        tick_age: now.since(Millis(core.load.last_tick.load(Ordering::Relaxed))),
+        tick_age: now.since(core.alarm.last_tick()),
         longest_turn: Nanos(core.load.longest_turn.load(Ordering::Relaxed)),
     });
     Process {

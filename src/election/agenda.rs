@@ -15,7 +15,11 @@ use crossbeam::queue::SegQueue;
 
 use crate::base::time::Millis;
 use crate::election::source::GroupId;
+use crate::runtime::alarm::Alarm;
 use crate::runtime::published::Published;
+
+/// So few groups cost too little to be visited in turns.
+const IN_TURN_MIN: usize = 32;
 
 /// The groups of one thread, each with the time of its next visit. `T` is the thread's state for a
 /// group.
@@ -25,6 +29,8 @@ pub struct Agenda<T> {
     inbox: Arc<Inbox>,
     entries: BTreeMap<GroupId, Entry<T>>,
     deadlines: BTreeSet<(Millis, GroupId)>,
+    /// See [`Agenda::next_in_turn`].
+    in_turn: GroupId,
 }
 
 #[derive(Debug)]
@@ -62,17 +68,19 @@ struct Wire {
     inbox: OnceLock<Arc<Inbox>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Inbox {
     rung: SegQueue<GroupId>,
-    /// The time of the last complete round of visits.
-    last_round: AtomicU64,
+    /// Each round of visits is one of its ticks.
+    alarm: Arc<Alarm>,
 }
 
 impl<T> Agenda<T> {
-    pub fn new(duty: Duty) -> Agenda<T> {
-        let (inbox, entries, deadlines) = Default::default();
-        Agenda { duty, inbox, entries, deadlines }
+    /// The agenda sets `alarm` for each visit that becomes due.
+    pub fn new(duty: Duty, alarm: Arc<Alarm>) -> Agenda<T> {
+        let (rung, entries, deadlines) = Default::default();
+        let inbox = Arc::new(Inbox { rung, alarm });
+        Agenda { duty, inbox, entries, deadlines, in_turn: GroupId(0) }
     }
 
     /// Replaces the set of groups. `update` gets the state of a group that stays, and returns its
@@ -101,8 +109,18 @@ impl<T> Agenda<T> {
     /// Visits the groups whose bell has rung or whose time has come, in the order of their IDs.
     /// `visit` returns when the group is next due.
     pub fn visit_due(&mut self, now: Millis, visit: impl FnMut(&mut T) -> Millis) {
+        self.visit_due_and([], now, visit);
+    }
+
+    /// Like [`Agenda::visit_due`], and visits these groups too.
+    pub fn visit_due_and(
+        &mut self,
+        others: impl IntoIterator<Item = GroupId>,
+        now: Millis,
+        visit: impl FnMut(&mut T) -> Millis,
+    ) {
         let mut due = self.take_rung();
-        due.extend(self.deadlines.iter().take_while(|it| it.0 <= now).map(|it| it.1));
+        due.extend(self.deadlines.iter().take_while(|it| it.0 <= now).map(|it| it.1).chain(others));
         due.sort_unstable();
         due.dedup();
         self.visit(due, now, visit);
@@ -116,7 +134,21 @@ impl<T> Agenda<T> {
 
     /// Returns the time of the last round of visits, whichever groups it has included.
     pub fn last_round(&self) -> Millis {
-        self.inbox.last_round()
+        self.inbox.alarm.last_tick()
+    }
+
+    /// Returns the earliest time that a visit has asked for.
+    pub fn next_due(&self) -> Millis {
+        self.deadlines.first().map_or(Millis::NEVER, |it| it.0)
+    }
+
+    /// Returns the groups that are next in turn, and moves the turn on. So many calls return each group.
+    pub fn next_in_turn(&mut self, calls: usize) -> Vec<GroupId> {
+        let count = self.entries.len().div_ceil(calls).max(IN_TURN_MIN).min(self.entries.len());
+        let all = self.entries.range(self.in_turn..).chain(&self.entries).map(|it| *it.0);
+        let next = Vec::from_iter(all.take(count));
+        self.in_turn = GroupId(next.last().map_or(0, |it| it.0 + 1));
+        next
     }
 
     fn take_rung(&self) -> Vec<GroupId> {
@@ -139,8 +171,8 @@ impl<T> Agenda<T> {
                 self.deadlines.insert((due, group));
             }
         }
-        // Relaxed: the time guards no other data.
-        self.inbox.last_round.store(now.0, Ordering::Relaxed);
+        self.inbox.alarm.on_tick(now);
+        self.inbox.alarm.set(self.next_due());
     }
 }
 
@@ -173,7 +205,7 @@ impl Bell {
 
     /// See [`Agenda::last_round`]. Zero while no agenda follows the group.
     pub fn last_round(&self, duty: Duty) -> Millis {
-        self.wires[duty as usize].inbox.get().map_or(Millis(0), |it| it.last_round())
+        self.wires[duty as usize].inbox.get().map_or(Millis(0), |it| it.alarm.last_tick())
     }
 
     /// Sets a value, and rings if that is a change. Returns whether it is.
@@ -201,16 +233,13 @@ impl Wire {
 
     fn ring(&self, group: GroupId) {
         // Acquire: see `arm`. Read first, so that only one request in a round writes.
-        if self.is_armed.load(Ordering::Relaxed) && self.is_armed.swap(false, Ordering::Acquire) {
-            self.inbox.get().into_iter().for_each(|inbox| inbox.rung.push(group));
+        if self.is_armed.load(Ordering::Relaxed)
+            && self.is_armed.swap(false, Ordering::Acquire)
+            && let Some(inbox) = self.inbox.get()
+        {
+            inbox.rung.push(group);
+            inbox.alarm.set_next();
         }
-    }
-}
-
-impl Inbox {
-    fn last_round(&self) -> Millis {
-        // Relaxed: the time guards no other data.
-        Millis(self.last_round.load(Ordering::Relaxed))
     }
 }
 
@@ -219,7 +248,7 @@ mod tests {
     use super::*;
 
     fn agenda_of(bells: &[Arc<Bell>]) -> Agenda<u64> {
-        let mut agenda = Agenda::new(Duty::Ledger);
+        let mut agenda = Agenda::new(Duty::Ledger, Arc::default());
         follow(&mut agenda, bells);
         agenda
     }
@@ -263,6 +292,31 @@ mod tests {
         assert_eq!(round(&mut agenda, 100), [3]);
         assert_eq!(round(&mut agenda, 200), [0; 0]);
         assert_eq!(round(&mut agenda, 3000), [1, 2], "the visit has moved the deadline");
+    }
+
+    #[test]
+    fn the_alarm_is_set_for_the_first_deadline_and_by_a_ring() {
+        let bells = bells();
+        let mut agenda = agenda_of(&bells);
+        let alarm = agenda.inbox.alarm.clone();
+        alarm.reset(Millis::NEVER);
+        round(&mut agenda, 0);
+        assert_eq!([1000, 900].map(|now| alarm.poll(Millis(now))), [true, false]);
+        assert_eq!(bells[2].last_round(Duty::Ledger), Millis(900), "it has had nothing to do");
+        bells[2].ring();
+        assert!(alarm.poll(Millis(900)));
+    }
+
+    #[test]
+    fn each_group_has_its_turn() {
+        for (groups, turns) in [(3, 1), (100, 4), (1001, 10)] {
+            let bells = Vec::from_iter((1..=groups).map(|id| Arc::new(Bell::new(GroupId(id)))));
+            let mut agenda = agenda_of(&bells);
+            for _ in 0..3 {
+                let seen = BTreeSet::from_iter((0..turns).flat_map(|_| agenda.next_in_turn(10)));
+                assert_eq!(seen.len(), bells.len());
+            }
+        }
     }
 
     #[test]

@@ -58,6 +58,11 @@ pub enum NodeRole {
 }
 
 impl NodeRole {
+    /// Returns whether another node is known to lead the group.
+    pub fn is_following(self) -> bool {
+        matches!(self, NodeRole::Relay(_) | NodeRole::Mirror)
+    }
+
     /// Returns whether this node knows of no leader for the group.
     pub fn is_leaderless(self) -> bool {
         match self {

@@ -29,6 +29,8 @@ pub struct GroupMonitor {
     /// The source that was promoted before the candidates were read.
     promoted_before_update: Option<SourceId>,
     is_lead_certain: bool,
+    /// Another node led the group at the last check.
+    follows: bool,
     updated_at: Millis,
     /// The first time after the last update at which a source's state changes without an input.
     next_change: Millis,
@@ -92,7 +94,10 @@ impl GroupMonitor {
 
     /// Records that no source has changed from the last update until `until`, because the group's
     /// bell has not rung. A connection that has stayed open for so long shows its source's habit.
-    pub fn on_unchanged(&mut self, until: Millis) {
+    pub fn on_unchanged(&mut self, seat: &GroupState, until: Millis) {
+        if std::mem::replace(&mut self.follows, seat.view().role.is_following()) {
+            seat.on_followed(until);
+        }
         if until > self.updated_at {
             for SourceHistory { pauses, presence, .. } in
                 self.histories.values_mut().map(Box::as_mut)
@@ -173,6 +178,26 @@ impl GroupMonitor {
             self.histories.retain(|source, _| known.contains(source));
         }
         self.update_seat_history(group, now);
+    }
+
+    /// Returns whether health ticks have nothing urgent to do until the group's bell rings, or its
+    /// [next check](Self::next_check) is due. Call this after one.
+    pub fn is_settled(&self, seat: &GroupState) -> bool {
+        let (view, sources) = (**seat.view(), seat.sources());
+        let is_complete = || {
+            let roster = seat.roster();
+            view.promoted.is_some()
+                && roster.absence.is_none()
+                && roster.live.len() <= sources.all.len()
+        };
+        let is_served = match view.role {
+            NodeRole::Leader => self.is_lead_certain && is_complete(),
+            role => role.is_following(),
+        };
+        let is_heard = |it: &Arc<SourceState>| it.is_live() && !it.is_only_expected();
+        is_served
+            && seat.naming() == Naming::Confirmed
+            && sources.all.iter().filter(|it| self.histories.contains_key(&it.id)).all(is_heard)
     }
 
     /// Returns the source that an operator or the former leader has chosen since the last call.

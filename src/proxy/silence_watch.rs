@@ -69,10 +69,7 @@ impl SilenceWatch {
         // A follower does not hear all sources, but it sees the leader's low mark move.
         is_silent &= leads || group.marks.inherited_tracked_since.time() <= at.unix_at(since);
         let heard_for = since.since(watched_since);
-        let follows = matches!(group.view().role, NodeRole::Relay(_) | NodeRole::Mirror);
-        if follows {
-            group.on_followed(at.now);
-        }
+        let follows = group.view().role.is_following();
         // The default group is also where a leader puts what it can't attribute.
         if follows && !group.name.group.is_empty() {
             self.certainty = Some(Certainty::Certain);

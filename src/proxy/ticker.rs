@@ -1,15 +1,19 @@
-//! The timer thread. Every 100 ms it wakes all cores, and has the election check the groups that are
-//! [due](crate::election::agenda). On a health tick it checks all of them.
+//! The timer thread. Every 100 ms it wakes the cores whose [alarm](crate::runtime::alarm) is due, and
+//! has the election check the groups that are [due](crate::election::agenda).
+//!
+//! A health tick checks the groups that have changed since the last one, and those that lack
+//! something. Time alone changes little in the others, so a fleet's take turns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
-use crate::base::limits::{SENDER_BACKLOG_MAX, TICK_100MS, UNCONNECTED_STANDBY_TTL};
+use crate::base::limits::{
+    SENDER_BACKLOG_MAX, STALL_THRESHOLD, TICK_100MS, UNCONNECTED_STANDBY_TTL,
+};
 use crate::base::time::Millis;
 use crate::election::agenda::{Agenda, Duty};
 use crate::election::group_state::{GroupMap, GroupRegistry, GroupState};
@@ -30,6 +34,11 @@ use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
 use crate::runtime::process::return_free_memory;
+
+/// Each group is checked on at least one of so many health ticks.
+const CHECKED_ONCE_IN: usize = 15;
+/// For this long before a source can be lost, all cores show on each tick that they read their requests.
+const CORES_WATCHED_FOR: Millis = Millis(STALL_THRESHOLD.0 + 3 * TICK_100MS.0);
 
 /// The timer thread's state. The thread wakes the cores and runs the election for every group.
 pub struct Ticker {
@@ -52,6 +61,8 @@ pub struct Monitors {
     groups: Arc<GroupMap>,
     settings: Option<Arc<ThreadSettings>>,
     agenda: Agenda<Vec<MonitoredSeat>>,
+    /// The groups that the next health tick checks out of turn.
+    unsettled: BTreeSet<GroupId>,
 }
 
 /// A group's seats are checked together, because their sources move between them.
@@ -59,7 +70,13 @@ type MonitoredSeat = (Arc<GroupState>, GroupMonitor);
 
 impl Default for Monitors {
     fn default() -> Monitors {
-        Monitors { groups: Arc::default(), settings: None, agenda: Agenda::new(Duty::Election) }
+        let (groups, settings, unsettled) = Default::default();
+        Monitors {
+            groups,
+            settings,
+            agenda: Agenda::new(Duty::Election, Arc::default()),
+            unsettled,
+        }
     }
 }
 
@@ -110,22 +127,25 @@ impl Ticker {
     }
 
     fn run(mut self, stopped: &Receiver<()>) {
-        let mut monitors = Monitors::default();
+        let (mut monitors, mut ledgers) = (Monitors::default(), self.ledgers.all());
         let mut schedule = TickSchedule::new(self.clock.now(), self.settings.tick);
         while let Err(RecvTimeoutError::Timeout) =
             stopped.recv_timeout(TICK_100MS.min(self.settings.tick).into())
         {
             let now = self.clock.now();
             self.settings = self.shared_settings.load_full();
-            // Relaxed: the timestamps guard no other data.
-            let cores =
-                self.cores.iter().map(|it| Millis(it.load.last_tick.load(Ordering::Relaxed)));
+            let cores = self.cores.iter().map(|it| it.alarm.last_tick());
             let Turn { may_elect, is_tick } =
                 schedule.on_wake(now, cores.min(), self.settings.tick);
             self.tick_100ms(&mut monitors, now, may_elect, is_tick);
-            for core in &self.cores {
-                core.wake();
+            // A new ledger has no agenda yet that could set an alarm.
+            let before = std::mem::replace(&mut ledgers, self.ledgers.all());
+            if !Arc::ptr_eq(&before, &ledgers)
+                || monitors.agenda.next_due() <= now.after(CORES_WATCHED_FOR)
+            {
+                self.cores.iter().for_each(|core| core.alarm.set_next());
             }
+            self.cores.iter().filter(|core| core.alarm.poll(now)).for_each(|core| core.wake());
             let LedgerContext { label_table, memory, .. } = &*self.ledgers.context;
             label_table.on_tick(memory.budget().saturating_sub(memory.taken()), now);
             if is_tick {
@@ -135,7 +155,7 @@ impl Ticker {
         self.state_file.into_iter().for_each(StateFileThread::stop);
     }
 
-    /// Checks the groups that are due. On a health tick (`is_tick`) it checks all, marks silent
+    /// Checks the groups that are due. A health tick (`is_tick`) also marks silent
     /// sources as lost, and forgets old ones.
     pub fn tick_100ms(&self, monitors: &mut Monitors, now: Millis, may_elect: bool, is_tick: bool) {
         self.counters
@@ -147,14 +167,21 @@ impl Ticker {
         }
         let at = Moment { now, unix_now: self.clock.unix_now() };
         let last_round = monitors.agenda.last_round();
-        let check = |seats: &mut Vec<MonitoredSeat>| {
-            seats.iter_mut().for_each(|(_, monitor)| monitor.on_unchanged(last_round));
-            self.check(seats, at, may_elect, is_tick)
-        };
-        match is_tick {
-            true => monitors.agenda.visit_all(now, check),
-            false => monitors.agenda.visit_due(now, check),
+        let Monitors { agenda, unsettled, .. } = monitors;
+        let mut others = Vec::new();
+        if is_tick {
+            others = agenda.next_in_turn(CHECKED_ONCE_IN);
+            others.extend(std::mem::take(unsettled));
         }
+        agenda.visit_due_and(others, now, |seats| {
+            seats.iter_mut().for_each(|(seat, monitor)| monitor.on_unchanged(seat, last_round));
+            let due = self.check(seats, at, may_elect, is_tick);
+            let is_settled = |(seat, monitor): &MonitoredSeat| monitor.is_settled(seat);
+            if !(is_tick && may_elect && seats.iter().all(is_settled)) {
+                unsettled.extend(seats.first().map(|(seat, _)| seat.bell.group));
+            }
+            due
+        });
         if is_tick {
             silence_watch::forget_retired(&self.ledgers.context, at);
             silence_watch::note_returns(&self.ledgers.context, at);
@@ -301,6 +328,7 @@ mod tests {
     use crate::election::source::{GroupName, SourceName, Weight};
     use crate::election::source_state::{SenderReaction, SourceState};
     use crate::runtime::log::{Format, Level};
+    use crate::wire::remote_write::announcement::Intent;
 
     fn ticker() -> Ticker {
         let context = LedgerContext::for_test(GroupRegistry::new(1, 10));
@@ -318,8 +346,13 @@ mod tests {
     }
 
     fn attach_source(ticker: &Ticker) -> (Arc<GroupState>, Arc<SourceState>) {
+        attach_source_of(ticker, "")
+    }
+
+    fn attach_source_of(ticker: &Ticker, group: &str) -> (Arc<GroupState>, Arc<SourceState>) {
+        let group = GroupName { group: group.as_bytes().into(), ..GroupName::default() };
         let (name, address) = (SourceName::Named((*b"a").into()), ([10, 0, 0, 1], 1).into());
-        let attached = ticker.groups.attach(&GroupName::default(), &name, Weight(0), address);
+        let attached = ticker.groups.attach(&group, &name, Weight(0), address);
         attached.expect("there is room")
     }
 
@@ -340,6 +373,32 @@ mod tests {
             ticker.elect(&group, &monitor, now.after(hour), true);
             assert!(group.view().promoted.is_none());
         }
+    }
+
+    #[test]
+    fn in_a_fleet_each_silent_source_is_lost_on_the_first_health_tick_after_its_time() {
+        let (ticker, mut monitors) = (ticker(), Monitors::default());
+        let fleet = Vec::from_iter((0..300).map(|it| attach_source_of(&ticker, &it.to_string())));
+        let mut lost_at = vec![None; fleet.len()];
+        for now in (1_000..200_000).step_by(100).map(Millis) {
+            for (index, (group, source)) in fleet.iter().enumerate() {
+                if now.0 % 5_000 == 0 && now.0 <= 120_000 {
+                    source.on_heard(0, now);
+                    ticker.publish(group, Some((Event::Heard(source.heard()), Millis(0))));
+                }
+                if now.0 > 120_000 && group.silence().is_some() {
+                    lost_at[index].get_or_insert(now);
+                }
+                source.on_intent(Intent::Metrics);
+            }
+            ticker.tick_100ms(&mut monitors, now, true, now.0 % 1_000 == 0);
+            if now.0 == 119_000 {
+                assert!(monitors.unsettled.is_empty(), "nothing has changed for seconds");
+            }
+        }
+        let due = Millis(120_000).after(fleet[0].1.lost_after().expect("it is learned"));
+        let is_in_time = |it: Millis| (due..=due.after(Millis(1_100))).contains(&it);
+        assert!(lost_at.iter().all(|it| it.is_some_and(is_in_time)), "{due:?}: {lost_at:?}");
     }
 
     #[test]

@@ -2,9 +2,9 @@
 //! length of the loop's [turns](Turns).
 //!
 //! A timer per read and write would be set and cleared four times per request. Instead, each
-//! connection stores its deadline in a cell, and a sweep over all cells every 100 ms wakes those
-//! that are due. A timeout can therefore fire up to 100 ms late, which suits timeouts of a second
-//! or more.
+//! connection stores its deadline in a cell, and a sweep over all cells wakes those that are due,
+//! on the first 100 ms tick after the earliest. A timeout can therefore fire up to 100 ms late,
+//! which suits timeouts of a second or more.
 //!
 //! This module also keeps busy connections from starving others. On epoll, a read of bytes that
 //! have already arrived completes at once, so a client that sends without pause would monopolize
@@ -17,10 +17,13 @@ use std::io::Write as _;
 use std::os::unix::net::UnixStream;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use crate::base::limits::CORE_SLEEP_MAX;
 use crate::base::time::{Millis, Nanos, UnixMillis};
+use crate::runtime::alarm::Alarm;
 
 /// A clock that all threads of one server share by copy.
 #[derive(Clone, Copy, Debug)]
@@ -109,15 +112,18 @@ pub struct DeadlineSlot {
     waker: RefCell<Option<Waker>>,
     /// The number of operations in a row that completed without waiting.
     immediate_completions: Cell<u32>,
-    /// The core's list of tasks that have yielded to let others run.
-    yielded: Rc<YieldedTasks>,
+    shared: Rc<SharedBySlots>,
 }
 
-/// Tasks that have yielded, and the socket that wakes the core to resume them.
 #[derive(Debug)]
-struct YieldedTasks {
-    wakers: RefCell<Vec<Waker>>,
+struct SharedBySlots {
+    /// The tasks that have yielded to let others run.
+    yielded: RefCell<Vec<Waker>>,
+    /// Wakes the core to resume them.
     wake_socket: UnixStream,
+    /// No slot is due before this time, and the alarm is set for it.
+    next_sweep: Cell<Millis>,
+    alarm: Arc<Alarm>,
 }
 
 /// Number of operations that may complete immediately before the task must yield. Pipelined small
@@ -166,10 +172,10 @@ impl DeadlineSlot {
             if std::mem::replace(&mut is_back, true) {
                 return Poll::Ready(());
             }
-            let mut wakers = self.yielded.wakers.borrow_mut();
+            let mut wakers = self.shared.yielded.borrow_mut();
             // With another task waiting, or a full pipe, the core will be woken anyway.
             if wakers.is_empty() {
-                let _ = (&self.yielded.wake_socket).write(&[1]);
+                let _ = (&self.shared.wake_socket).write(&[1]);
             }
             wakers.push(context.waker().clone());
             Poll::Pending
@@ -182,6 +188,10 @@ impl DeadlineSlot {
         self.is_over.set(false);
         self.busy_or_idle.set(busy_or_idle);
         self.due.set(due);
+        if due < self.shared.next_sweep.get() {
+            self.shared.next_sweep.set(due);
+            self.shared.alarm.set(due);
+        }
     }
 
     /// Returns [`Elapsed`] if the time is up. Otherwise the task is woken when it is.
@@ -209,7 +219,7 @@ impl DeadlineSlot {
 #[derive(Debug)]
 pub struct Deadlines {
     slots: RefCell<Vec<Rc<DeadlineSlot>>>,
-    yielded: Rc<YieldedTasks>,
+    shared: Rc<SharedBySlots>,
     /// A backlog request has already run in this pass of the event loop. See
     /// [`Deadlines::take_turn`].
     is_turn_taken: Cell<bool>,
@@ -217,16 +227,17 @@ pub struct Deadlines {
 
 impl Deadlines {
     /// Makes an empty set. Each byte written to `wake_socket` must make the core call
-    /// [`Deadlines::resume_yielded`].
-    pub fn new(wake_socket: UnixStream) -> Deadlines {
-        let yielded = Rc::new(YieldedTasks { wakers: RefCell::default(), wake_socket });
-        Deadlines { slots: RefCell::default(), yielded, is_turn_taken: Cell::new(false) }
+    /// [`Deadlines::resume_yielded`], and each tick of `alarm` [`Deadlines::sweep`].
+    pub fn new(wake_socket: UnixStream, alarm: Arc<Alarm>) -> Deadlines {
+        let (yielded, next_sweep) = Default::default();
+        let shared = Rc::new(SharedBySlots { yielded, wake_socket, next_sweep, alarm });
+        Deadlines { slots: RefCell::default(), shared, is_turn_taken: Cell::new(false) }
     }
 
     /// Wakes the tasks that have yielded. Called after the core has run all others.
     pub fn resume_yielded(&self) {
         self.is_turn_taken.set(false);
-        let wakers = std::mem::take(&mut *self.yielded.wakers.borrow_mut());
+        let wakers = std::mem::take(&mut *self.shared.yielded.borrow_mut());
         wakers.into_iter().for_each(Waker::wake);
     }
 
@@ -238,11 +249,11 @@ impl Deadlines {
     pub async fn take_turn(&self) {
         poll_fn(|context| {
             if self.is_turn_taken.replace(true) {
-                self.yielded.wakers.borrow_mut().push(context.waker().clone());
+                self.shared.yielded.borrow_mut().push(context.waker().clone());
                 return Poll::Pending;
             }
             // Wake the core, so that it ends this turn. If the socket is full, it will wake anyway.
-            let _ = (&self.yielded.wake_socket).write(&[1]);
+            let _ = (&self.shared.wake_socket).write(&[1]);
             Poll::Ready(())
         })
         .await;
@@ -256,7 +267,7 @@ impl Deadlines {
             is_over: Cell::new(false),
             waker: RefCell::new(None),
             immediate_completions: Cell::new(0),
-            yielded: self.yielded.clone(),
+            shared: self.shared.clone(),
         });
         self.slots.borrow_mut().push(slot.clone());
         slot
@@ -264,16 +275,22 @@ impl Deadlines {
 
     /// Ends the waits that are due, and all idle ones while `draining`.
     pub fn sweep(&self, now: Millis, draining: bool) {
-        self.slots.borrow_mut().retain(|slot| {
-            let idle = draining
-                && slot.busy_or_idle.get() == BusyOrIdleWait::Idle
-                && slot.due.get() != NEVER;
-            if idle || slot.due.get() <= now {
-                slot.end();
-            }
-            // A slot without another owner belongs to a closed connection.
-            Rc::strong_count(slot) > 1
-        });
+        let SharedBySlots { next_sweep, alarm, .. } = &*self.shared;
+        if draining || now >= next_sweep.get() {
+            next_sweep.set(now.after(CORE_SLEEP_MAX));
+            self.slots.borrow_mut().retain(|slot| {
+                let idle = draining
+                    && slot.busy_or_idle.get() == BusyOrIdleWait::Idle
+                    && slot.due.get() != NEVER;
+                if idle || slot.due.get() <= now {
+                    slot.end();
+                }
+                next_sweep.update(|it| it.min(slot.due.get()));
+                // A slot without another owner belongs to a closed connection.
+                Rc::strong_count(slot) > 1
+            });
+        }
+        alarm.set(next_sweep.get());
     }
 }
 
@@ -293,6 +310,8 @@ const TURN_TIME_BUDGET: Nanos = Nanos(1_000_000);
 pub struct Turns {
     clock: Clock,
     began: Cell<Option<Nanos>>,
+    /// The last reading of the clock, which is no older than the turn.
+    now: Cell<Millis>,
     /// Wakes the task that runs last in an event loop iteration, and measures its length.
     last_task: RefCell<Option<Waker>>,
     longest: Cell<LongestTurns>,
@@ -308,8 +327,8 @@ struct LongestTurns {
 impl Turns {
     /// Must be called on the event loop.
     pub fn start(clock: Clock) -> Rc<Turns> {
-        let (began, last_task, longest) = Default::default();
-        let turns = Rc::new(Turns { clock, began, last_task, longest });
+        let (began, now, last_task, longest) = Default::default();
+        let turns = Rc::new(Turns { clock, began, now, last_task, longest });
         let own = turns.clone();
         monoio::spawn(poll_fn(move |context| {
             own.last_task.borrow_mut().get_or_insert_with(|| context.waker().clone());
@@ -335,9 +354,20 @@ impl Turns {
     #[inline]
     pub fn on_work(&self) {
         if self.began.get().is_none() {
-            self.began.set(Some(self.clock.nanos()));
+            self.began.set(Some(self.read_clock()));
             self.last_task.borrow().iter().for_each(Waker::wake_by_ref);
         }
+    }
+
+    pub fn read_clock(&self) -> Nanos {
+        let (now, nanos) = self.clock.both();
+        self.now.set(now);
+        nanos
+    }
+
+    /// Returns the time of the last [`Turns::read_clock`]. Each turn begins with one.
+    pub fn cached_now(&self) -> Millis {
+        self.now.get()
     }
 
     /// Returns whether longer work should wait for the next turn.
@@ -376,7 +406,7 @@ mod tests {
     use crate::support::time::SimulatedTime;
 
     fn deadlines() -> Deadlines {
-        Deadlines::new(UnixStream::pair().expect("a pair of sockets").0)
+        Deadlines::new(UnixStream::pair().expect("a pair of sockets").0, Arc::default())
     }
 
     fn poll<T>(work: &mut std::pin::Pin<&mut impl Future<Output = T>>) -> Poll<T> {
@@ -394,6 +424,26 @@ mod tests {
         assert!(poll(&mut wait).is_pending());
         deadlines.sweep(Millis(100), false);
         assert_eq!(poll(&mut wait), Poll::Ready(Err(Elapsed)));
+    }
+
+    #[test]
+    fn the_alarm_is_set_for_the_first_wait_and_again_by_each_sweep() {
+        let deadlines = deadlines();
+        let (alarm, slots) = (&deadlines.shared.alarm, [deadlines.slot(), deadlines.slot()]);
+        let tick = |now| {
+            alarm.reset(NEVER);
+            deadlines.sweep(Millis(now), false);
+        };
+        let first_due = || (0..30).map(|it| it * 100).find(|it| alarm.poll(Millis(*it)));
+        tick(0);
+        assert_eq!(first_due(), Some(CORE_SLEEP_MAX.0));
+        slots[0].arm(Millis(900), BusyOrIdleWait::Busy);
+        slots[1].arm(Millis(500), BusyOrIdleWait::Busy);
+        assert_eq!(first_due(), Some(500));
+        tick(300);
+        assert_eq!(first_due(), Some(500));
+        tick(500);
+        assert_eq!(first_due(), Some(900));
     }
 
     #[test]
@@ -435,7 +485,7 @@ mod tests {
             }
         });
         assert!(poll(&mut greedy).is_pending());
-        assert_eq!(deadlines.yielded.wakers.borrow().len(), 1);
+        assert_eq!(deadlines.shared.yielded.borrow().len(), 1);
         deadlines.resume_yielded();
         assert!(poll(&mut greedy).is_ready());
     }

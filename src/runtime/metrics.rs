@@ -249,8 +249,6 @@ fn add(place: &AtomicU64, amount: u64) {
 pub struct CoreLoad {
     /// Connections that the core has, or that are on their way to it.
     pub connections: CachePadded<AtomicU64>,
-    /// Time of the core's last tick, in milliseconds.
-    pub last_tick: CachePadded<AtomicU64>,
     /// The core's longest recent [turn](crate::runtime::clock::Turns) in nanoseconds, as of its
     /// last tick.
     pub longest_turn: AtomicU64,

@@ -1,6 +1,7 @@
 //! Runtime support for the cores: event loop, clock, deadlines, memory for bodies, log and
 //! per-thread counters.
 
+pub mod alarm;
 pub mod body_budget;
 pub mod clock;
 pub mod copy_on_write;

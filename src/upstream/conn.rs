@@ -10,7 +10,7 @@
 //! writes as much of both as fits in one system call. A contiguous request is left to io_uring,
 //! which batches the writes of several connections.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
@@ -40,6 +40,9 @@ use crate::tls::fault::TlsFault;
 use crate::tls::session::{SEAL_CHUNK_BYTES, TlsSession};
 use crate::wire::http::answer::AnswerHead;
 use crate::wire::http::url::Scheme;
+
+/// The least time between two searches for idle connections that have ended. Each is checked before its use anyway.
+const PRUNED_EVERY: Millis = Millis(5_000);
 
 /// Identifies an endpoint's name for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -380,6 +383,7 @@ fn with_room(mut bytes: Vec<u8>) -> Vec<u8> {
 #[derive(Default)]
 pub struct ConnPool {
     idle: RefCell<HashMap<Destination, Vec<(Millis, UpstreamConn)>>>,
+    pruned_at: Cell<Millis>,
 }
 
 impl ConnPool {
@@ -412,7 +416,12 @@ impl ConnPool {
     }
 
     /// Closes connections that have been idle for too long, or that the other end has closed.
+    /// Most calls do nothing: a node has a connection for each sender that it relays.
     pub fn prune(&self, now: Millis) {
+        if now.since(self.pruned_at.get()) < PRUNED_EVERY {
+            return;
+        }
+        self.pruned_at.set(now);
         let is_good = |since: Millis, conn: &mut UpstreamConn| {
             let is_used = now.since(since) < UPSTREAM_IDLE
                 || matches!(conn.destination, Destination::Node(..));

@@ -92,7 +92,8 @@ mod tests {
         let _first = std::net::TcpStream::connect(silent).expect("the queue has one place");
         let ended = driver::run(DriverChoice::Epoll, |driver| async move {
             let (clock, addresses) = (Clock::start(), [silent, well]);
-            let deadlines = Deadlines::new(UnixStream::pair().expect("a pair").0);
+            let deadlines =
+                Deadlines::new(UnixStream::pair().expect("a pair").0, Default::default());
             let (slot, due) = (deadlines.slot(), Millis(3_600_000));
             let (mut dials, mut ended) = (Dials::new(&addresses, due), Vec::new());
             for time in [Millis(due.0 - 1), due] {

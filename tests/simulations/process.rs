@@ -56,11 +56,16 @@ pub fn ticker(ledgers: &Arc<LedgerRegistry>, clock: Clock) -> Ticker {
 }
 
 /// The ledgers that the cores tick.
-#[derive(Default)]
 pub struct LedgerTicks {
     agenda: LedgerAgenda,
     /// Each ledger gets every tick, whether it is due or not.
     ticks_all: bool,
+}
+
+impl Default for LedgerTicks {
+    fn default() -> LedgerTicks {
+        LedgerTicks { agenda: LedgerAgenda::new(Arc::default()), ticks_all: false }
+    }
 }
 
 impl LedgerTicks {

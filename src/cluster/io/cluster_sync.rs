@@ -79,7 +79,8 @@ pub struct SyncedGroups {
 impl Default for SyncedGroups {
     fn default() -> SyncedGroups {
         let (all, peers, next_lost_check) = Default::default();
-        SyncedGroups { all, agenda: Agenda::new(Duty::Gossip), peers, next_lost_check }
+        let agenda = Agenda::new(Duty::Gossip, Arc::default());
+        SyncedGroups { all, agenda, peers, next_lost_check }
     }
 }
 
@@ -167,7 +168,7 @@ impl ClusterSync {
             self.align_seats(group);
             // A comparison of the sources' series may have opened a seat while the leadership moved
             // to another node.
-            if matches!(group.view().role, NodeRole::Relay(_) | NodeRole::Mirror) {
+            if group.view().role.is_following() {
                 self.close_seats(group);
             }
         }

@@ -21,6 +21,7 @@ use crate::election::source::GroupId;
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::{LedgerContext, Moment};
 use crate::ledger::io::driver::{LedgerDriver, LedgerStatus, PublishedLedgerState};
+use crate::runtime::alarm::Alarm;
 use crate::runtime::core_lock::CoreLock;
 use crate::runtime::metrics::Counters;
 use crate::wire::remote_write::samples::Alias;
@@ -31,7 +32,7 @@ pub struct LedgerRegistry {
     all: ArcSwap<LedgerMap>,
 }
 
-type LedgerMap = BTreeMap<GroupId, Arc<LedgerHandle>>;
+pub type LedgerMap = BTreeMap<GroupId, Arc<LedgerHandle>>;
 
 /// The ledgers of one core, and when each needs its next tick.
 pub struct LedgerAgenda {
@@ -40,13 +41,11 @@ pub struct LedgerAgenda {
     own: Agenda<Arc<LedgerHandle>>,
 }
 
-impl Default for LedgerAgenda {
-    fn default() -> LedgerAgenda {
-        LedgerAgenda { all: Arc::default(), own: Agenda::new(Duty::Ledger) }
-    }
-}
-
 impl LedgerAgenda {
+    pub fn new(alarm: Arc<Alarm>) -> LedgerAgenda {
+        LedgerAgenda { all: Arc::default(), own: Agenda::new(Duty::Ledger, alarm) }
+    }
+
     /// Adds new ledgers and drops forgotten ones, and returns the agenda.
     pub fn updated(
         &mut self,

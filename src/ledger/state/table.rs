@@ -192,6 +192,9 @@ impl SeriesTable {
 
     /// Forgets the series of one part for which `has_ended` returns true, and returns their entries.
     pub fn sweep(&mut self, part: usize, has_ended: impl Fn(&Series) -> bool) -> &[SeriesIndex] {
+        if !self.parts[part].entries().any(|place| has_ended(&self[place.entry])) {
+            return &[];
+        }
         let (ended, kept): (Vec<Place>, Vec<Place>) =
             self.parts[part].entries().partition(|place| has_ended(&self[place.entry]));
         if !ended.is_empty() {

@@ -139,7 +139,7 @@ impl SourceConn {
     ) -> Result<Persistence, RequestError> {
         self.resolver.on_answered(SenderReaction::Done);
         let text = match request.expects_ok {
-            true => reply::healthy(self.core.date.get(), request.version, request.persistence),
+            true => reply::healthy(self.core.date(), request.version, request.persistence),
             false => self.accepted_text(request.version, request.persistence, counts),
         };
         self.core.on_answer(outcome, request.began);
@@ -154,7 +154,7 @@ impl SourceConn {
         persistence: Persistence,
         counts: Option<Counts>,
     ) -> Vec<u8> {
-        let date = self.core.date.get();
+        let date = self.core.date();
         let Some(Counts { samples, histograms, exemplars }) = counts else {
             return reply::accepted(date, version, persistence);
         };
@@ -416,7 +416,7 @@ impl SourceConn {
         };
         self.core.handle.counters.add(counter, 1);
         let mut text = Vec::new();
-        let (retry_after_seconds, date) = (self.core.retry_after_seconds(), self.core.date.get());
+        let (retry_after_seconds, date) = (self.core.retry_after_seconds(), self.core.date());
         refusal.append(method, persistence, retry_after_seconds, date, &mut text);
         self.write(text).await
     }

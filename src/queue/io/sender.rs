@@ -33,6 +33,7 @@ use crate::queue::io::reader::QueuedRequest;
 use crate::queue::io::waker::{SenderWaker, WakeReceiver, WakeTimer};
 use crate::queue::set_aside::{AsideRecord, SetAside};
 use crate::queue::settings::StoreSettings;
+use crate::runtime::alarm::Alarm;
 use crate::runtime::clock::{Clock, Deadlines};
 use crate::runtime::driver::DriverKind;
 use crate::runtime::log::Log;
@@ -119,7 +120,10 @@ impl StopTime {
     }
 }
 
-/// Extra time for a sender to stop after its deadline. A healthy core ticks every 100 ms.
+/// The sender of an empty queue looks for notices and skips this often.
+const IDLE_TICK: Millis = Millis(1_000);
+
+/// Extra time for a sender to stop after its deadline.
 const STOP_GRACE: Millis = Millis(2_000);
 
 impl QueueSenderHandle {
@@ -131,7 +135,7 @@ impl QueueSenderHandle {
     /// let wake = Arc::new(move || waker.wake_if_wanted());
     /// let queue = RunningQueue::start(dir, settings, salt, wake)?;
     /// let (sender, unstarted) = QueueSenderHandle::new(&queue, wake_receiver, setup)?;
-    /// … unstarted.begin(driver)?.run().await … // on the loop of a core, which ticks
+    /// … unstarted.begin(driver, alarm)?.run().await … // on the loop of a core, which ticks
     /// sender.stop(deadline); // first, so that the queue stores its last marks
     /// queue.stop();
     /// ```
@@ -198,8 +202,8 @@ impl QueueSenderHandle {
 }
 
 impl UnstartedSender {
-    /// Starts the sender on this thread's event loop.
-    pub fn begin(self, driver: DriverKind) -> io::Result<SenderTask> {
+    /// Starts the sender on this thread's event loop, whose ticks `alarm` asks for.
+    pub fn begin(self, driver: DriverKind, alarm: Arc<Alarm>) -> io::Result<SenderTask> {
         let WakeReceiver { stream, waker, deadlines_stream } = self.wake_receiver;
         let setup = self.setup;
         // Set this first, so that the backlog's age is reported even if the sender fails to start.
@@ -229,7 +233,8 @@ impl UnstartedSender {
             stop_time: self.stop_time,
             connections: ConnPool::default(),
             driver,
-            deadlines: Deadlines::new(deadlines_stream),
+            deadlines: Deadlines::new(deadlines_stream, alarm.clone()),
+            alarm,
             waker,
             timer: self.timer,
             setup,
@@ -265,8 +270,7 @@ impl CoreSenders {
         sender.as_ref().map(SenderHandle::send_pending).is_some()
     }
 
-    /// Checks the deadlines of each sender and sends what is pending. The core calls this every 100
-    /// ms.
+    /// Checks the deadlines of each sender and sends what is pending. The core calls this on each tick.
     pub fn on_tick_100ms(&self) {
         let all = self.0.borrow().clone();
         all.iter().for_each(SenderHandle::on_tick_100ms);
@@ -339,6 +343,7 @@ struct QueueSenderState {
     connections: ConnPool,
     driver: DriverKind,
     deadlines: Deadlines,
+    alarm: Arc<Alarm>,
     waker: SenderWaker,
     timer: WakeTimer,
 }
@@ -393,7 +398,7 @@ impl SenderHandle {
         Ok(())
     }
 
-    /// Looks at the deadlines, and sends what is pending. To be called ten times a second.
+    /// Looks at the deadlines, and sends what is pending. To be called on each tick of the alarm.
     pub fn on_tick_100ms(&self) {
         let now = self.0.now();
         self.0.on_tick_100ms(now);
@@ -408,6 +413,10 @@ impl SenderHandle {
     pub fn send_pending(&self) {
         let state = &*self.0;
         let now = state.now();
+        // One more tick follows the last record, to publish that the queue is empty.
+        let depth = state.queue.depth();
+        let is_empty = depth.is_empty() && depth.oldest().is_none() && state.is_idle();
+        state.alarm.set(if is_empty { now.after(IDLE_TICK) } else { now });
         state.take_endpoint_change();
         if state.stop_time.get().is_some() {
             if state.may_end() {

@@ -143,8 +143,10 @@ async fn with_deadlines<T>(
 ) -> io::Result<T> {
     let (mut ticks, wakes) = UnixStream::pair()?;
     wakes.set_nonblocking(true)?;
-    let (deadlines, mut wakes) =
-        (Deadlines::new(ticks.try_clone()?), monoio::net::UnixStream::from_std(wakes)?);
+    let (deadlines, mut wakes) = (
+        Deadlines::new(ticks.try_clone()?, Default::default()),
+        monoio::net::UnixStream::from_std(wakes)?,
+    );
     // The thread ends when the other end is closed.
     thread::Builder::new().spawn(move || {
         while ticks.write(&[1]).is_ok() {

@@ -272,7 +272,8 @@ fn a_sender_that_ends_leaves_the_next_of_its_endpoint_on_its_core() {
     let [(old, old_work, _), (new, new_work, _)] =
         ["old", "new"].map(|dir| Rig::prepare(&folder.path().join(dir), &plan));
     let result = driver::run(plan.driver, |kind| async move {
-        let begin = |work: UnstartedSender| work.begin(kind).expect("a loop takes it");
+        let begin =
+            |work: UnstartedSender| work.begin(kind, Default::default()).expect("a loop takes it");
         let (old, new) = (begin(old_work), begin(new_work));
         let senders = CoreSenders::default();
         senders.add(old.handle());

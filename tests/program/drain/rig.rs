@@ -98,7 +98,7 @@ impl Rig {
         let (rig, work, end) = Rig::prepare(dir, plan);
         let driver = plan.driver;
         let send = |kind: DriverKind| async move {
-            let sender = work.begin(kind).expect("a loop takes it");
+            let sender = work.begin(kind, Default::default()).expect("a loop takes it");
             monoio::spawn(last_tick(sender.handle(), kind));
             sender.run().await;
             // The core's loop goes on until the other end closes.
