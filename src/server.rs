@@ -154,7 +154,7 @@ pub fn start_with(
         values: Arc::default(),
         known_sources: Arc::default(),
         searches: Searches::default(),
-        hasher: hasher(cluster.as_ref()),
+        hasher: hasher(cluster.as_ref(), &hold_setup),
         label_table: Arc::default(),
         log: log.clone(),
     }));
@@ -408,10 +408,10 @@ fn progress_before(state: &Option<StateFile>, tick: Millis) -> HashMap<GroupName
     all.map(|(group, progress)| (group.clone(), pad(progress.with_announcement_slack()))).collect()
 }
 
-/// Creates the series hasher with a secret seed, shared within a cluster, so that clients can't
-/// craft colliding labels.
-fn hasher(cluster: Option<&ClusterSetup>) -> SeriesHasher {
-    let shared = cluster.and_then(ClusterSetup::hash_seed);
+/// Creates the series hasher with a secret seed, shared within a cluster and with the last process, so
+/// that clients can't craft colliding labels.
+fn hasher(cluster: Option<&ClusterSetup>, hold_dir: &HoldSetup) -> SeriesHasher {
+    let shared = cluster.and_then(ClusterSetup::hash_seed).or(hold_dir.seed());
     SeriesHasher::new(shared.unwrap_or_else(|| RandomState::new().hash_one(0)))
 }
 

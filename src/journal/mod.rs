@@ -10,4 +10,5 @@
 
 pub mod io;
 pub mod outbox;
+pub mod packed_series;
 pub mod record;

@@ -17,13 +17,16 @@ use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::{build_record, has_single_source};
 use crate::journal::io::writer::WriteWait;
+use crate::journal::packed_series::PackedSeries;
 use crate::journal::record::{Record, RecordContent};
 use crate::ledger::attempt::Attempt;
 use crate::ledger::group_ledger::Answer;
+use crate::ledger::io::body_reader::OutgoingContent;
 use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::{IntakeOutcome, LedgerDriver, Outgoing, Path};
 use crate::ledger::state::held::RequestId;
 use crate::wire::http::reply::Refusal;
+use crate::wire::remote_write::samples::{Alias, Reading};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// One request on its way to the journal and the endpoints.
@@ -54,6 +57,8 @@ pub struct Push {
     pub source: Arc<SourceState>,
     pub request: WriteRequest,
     pub path: Path,
+    /// See [`Push::pack`].
+    pub series: Option<PackedSeries>,
 }
 
 /// The next thing that a [`Commit`] needs done.
@@ -82,6 +87,7 @@ pub struct Entry<'c> {
     pub copy_to: Option<SocketAddr>,
     source: &'c SourceState,
     content: RecordContent<'c>,
+    series: Option<&'c PackedSeries>,
 }
 
 /// The state of the copies once an [`Entry`] has been journaled.
@@ -111,6 +117,7 @@ struct Sending {
     request: WriteRequest,
     /// The request's record without its bytes, so that the body is hashed once. `None`: it needs none.
     recorded: Option<RecordContent<'static>>,
+    series: Option<PackedSeries>,
     attempt: Attempt,
     /// Our own response in place of the endpoints'.
     refusal: Option<Refusal>,
@@ -130,7 +137,7 @@ impl Commit {
     /// Begins with the ledger's decision about a source's request. `encode` builds the request that has
     /// the samples to send now.
     pub fn of_push(
-        Push { seat, source, request, path }: Push,
+        Push { seat, source, request, path, series }: Push,
         intake: IntakeOutcome,
         journal: JournalMode,
         encode: impl FnOnce(&WriteRequest, &Outgoing) -> WriteRequest,
@@ -149,7 +156,8 @@ impl Commit {
                 && (is_held
                     || journal.copies == Some(ClusterMode::Mirror)
                     || !has_single_source(&seat));
-            Sending::new(encode(&request, &outgoing), outgoing, is_recorded)
+            let series = series.filter(|_| outgoing.content == OutgoingContent::Whole);
+            Sending { series, ..Sending::new(encode(&request, &outgoing), outgoing, is_recorded) }
         });
         // In mirror mode every node gets the request from its source, unless it had to be relayed.
         let needs_copy = journal
@@ -184,7 +192,10 @@ impl Commit {
         let entry = |content, request, disk, is_copied: bool| {
             let copy_to = is_copied.then(|| self.seat.next_leader()).flatten();
             let (seat, source) = (&self.seat, &*self.source);
-            Step::Record(Entry { seat, request, disk, copy_to, source, content })
+            let is_sent = matches!(self.stage, Stage::RecordSent);
+            let series =
+                self.sending.as_ref().filter(|_| is_sent).and_then(|it| it.series.as_ref());
+            Step::Record(Entry { seat, request, disk, copy_to, source, content, series })
         };
         let sent =
             || self.sending().recorded.expect("the request has these stages only with a record");
@@ -298,6 +309,17 @@ impl Commit {
     }
 }
 
+impl Push {
+    /// Keeps the series of a promoted source's request for its record, since the ledger takes the
+    /// reading. A fill's record keeps its labels, for the stale markers of series that only it has had.
+    pub fn pack(&mut self, reading: &Reading, aliases: &[Alias], seed: u64, journal: JournalMode) {
+        let is_wanted = journal.has_hold_dir
+            && self.seat.view().is_promoted(self.source.id)
+            && (journal.copies == Some(ClusterMode::Mirror) || !has_single_source(&self.seat));
+        self.series = is_wanted.then(|| PackedSeries::of(reading, aliases, seed)).flatten();
+    }
+}
+
 impl JournalMode {
     fn is_enabled(self) -> bool {
         self.has_hold_dir || self.copies.is_some()
@@ -319,7 +341,9 @@ impl Entry<'_> {
             false => groups.seats_of(&groups.first_seat(self.seat)).into_iter().find(is_own),
         };
         let content = self.content.with_bytes(head, self.content.body);
-        build_record(moved_to.as_ref().unwrap_or(self.seat), self.source, content, time)
+        let record =
+            build_record(moved_to.as_ref().unwrap_or(self.seat), self.source, content, time);
+        Record { series: self.series.cloned(), ..record }
     }
 
     /// Returns whether the next step waits for the disk and for the copy. Only a request is worth that.
@@ -331,7 +355,14 @@ impl Entry<'_> {
 impl Sending {
     fn new(request: WriteRequest, outgoing: Outgoing, is_recorded: bool) -> Sending {
         let recorded = is_recorded.then(|| RecordContent::sent(&request, &[]).with_bytes(&[], &[]));
-        Sending { outgoing, request, recorded, attempt: Attempt::UNSENT, refusal: None }
+        Sending {
+            outgoing,
+            request,
+            recorded,
+            series: None,
+            attempt: Attempt::UNSENT,
+            refusal: None,
+        }
     }
 
     fn first_stage(&self) -> Stage {

@@ -7,6 +7,7 @@ use crate::election::group_state::GroupState;
 use crate::election::source::SourceId;
 use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::{take_in, to_inherited};
+use crate::journal::packed_series::PackedSeries;
 use crate::journal::record::{COPY_SALT, Record, RecordKind, Records};
 use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::{LedgerContext, Moment};
@@ -20,7 +21,7 @@ use crate::runtime::planted_panic::panic_if_planted;
 use crate::wire::http::credentials::Credentials;
 use crate::wire::http::reply::Refusal;
 use crate::wire::remote_write::replica_labels::ReplicaLabels;
-use crate::wire::remote_write::samples::Reading;
+use crate::wire::remote_write::samples::{Alias, Reading};
 use crate::wire::remote_write::write_request::WriteRequest;
 
 /// A source, preceded by the state of the seat that it belongs to.
@@ -85,8 +86,14 @@ impl<'b> InheritedBatch<'b> {
                 (_, Some(Inherited::Held(_))) if !self.has_room => {}
                 (_, inherited) => {
                     let shared = self.ledgers.of(&seat);
+                    let aliases = shared.aliases();
                     let request =
-                        inherited.map(|it| read(context, &shared, reader, (&seat, &source), it));
+                        inherited.map(|it| read(context, &aliases, reader, (&seat, &source), it));
+                    let reading = request.as_ref().and_then(|it| it.1.as_ref());
+                    let series = reading
+                        .filter(|_| is_sent_by_promoted(&record))
+                        .and_then(|it| PackedSeries::of(it, &aliases, context.hasher.seed()));
+                    let record = Record { series, ..record };
                     return Ok(Some((shared, ReadRecord { record, seat, source, request })));
                 }
             }
@@ -131,7 +138,7 @@ pub fn inherit_at_startup(
 ) {
     panic_if_planted("inherit");
     let shared = ledgers.of(seated.0);
-    let (inherited, reading) = read(&ledgers.context, &shared, reader, seated, inherited);
+    let (inherited, reading) = read(&ledgers.context, &shared.aliases(), reader, seated, inherited);
     let record = (&inherited, origin);
     shared.ledger.lock_blocking().on_inherited(seated.1, record, reading, at);
 }
@@ -139,7 +146,7 @@ pub fn inherit_at_startup(
 /// Tags a record's request with its source's key, and decodes its samples.
 fn read(
     context: &LedgerContext,
-    ledger: &LedgerHandle,
+    aliases: &[Alias],
     reader: &mut BodyReader,
     (seat, source): Seated<'_>,
     inherited: Inherited,
@@ -152,9 +159,19 @@ fn read(
     let inherited = match inherited {
         Inherited::Held(request) => Inherited::Held(keyed(request)),
         Inherited::Sent(request) => Inherited::Sent(keyed(request)),
+        Inherited::Stored(request, series) => {
+            let reading = series.unpack(context.hasher.seed());
+            return (Inherited::Stored(keyed(request), series), reading);
+        }
         Inherited::Answered(digest) => Inherited::Answered(digest),
     };
-    let reading =
-        inherited.request().and_then(|it| reader.read(it, None, &ledger.aliases()).ok()?.reading);
+    let reading = inherited.request().and_then(|it| reader.read(it, None, aliases).ok()?.reading);
     (inherited, reading)
+}
+
+/// Returns whether a record is of a sent request of its seat's promoted source. A fill's labels are
+/// needed later, for the stale markers of the series that only it has had.
+fn is_sent_by_promoted(Record { source, content, .. }: &Record<'_>) -> bool {
+    let promoted = source.summary.seat.as_ref().and_then(|it| it.promoted.as_ref());
+    content.kind == RecordKind::Sent && promoted == Some(&source.name)
 }

@@ -85,6 +85,11 @@ impl HoldSetup {
         Ok(HoldSetup { recovered, own: Some((home, own)) })
     }
 
+    /// Returns the seed with which the last process has identified the series in the directory.
+    pub fn seed(&self) -> Option<u64> {
+        self.recovered.as_ref()?.opened.seed
+    }
+
     /// Gives the recovered records to the ledgers, and starts the directory's threads.
     pub fn resume(
         self,

@@ -14,6 +14,7 @@
 //! If another program removes the files, new ones are written within a second. They lack the
 //! requests that are already held.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::io;
@@ -25,13 +26,17 @@ use crate::base::limits::{HOLD_SEGMENT_BYTES, QUEUE_RETRY};
 use crate::base::source_key::SourceKey;
 use crate::base::time::{Millis, UnixMillis};
 use crate::election::group_state::GroupState;
-use crate::journal::record::{END, Record, Records, SEGMENT_HEAD};
+use crate::journal::io::in_flight::{IN_FLIGHT_FILE, IN_FLIGHT_SALT, InFlightFile};
+use crate::journal::record::{END, Record, RecordKind, Records, SEGMENT_HEAD};
 use crate::queue::format::Salt;
 use crate::queue::io::disk::Disk;
 use crate::runtime::clock::Clock;
 
 /// The time between two checks that the files are still there.
-const CHECKED_EVERY: Millis = Millis(1_000);
+pub const CHECKED_EVERY: Millis = Millis(1_000);
+
+/// A request's record moves from the [in-flight file](super::in_flight) to the journal if its answer takes this long.
+const IN_FLIGHT_MAX: Millis = Millis(500);
 
 /// Tenants divide so many eighths of the directory. The rest is for records that wait for compaction.
 const SHARED_EIGHTHS: u64 = 5;
@@ -45,6 +50,7 @@ pub struct HoldDir<D: Disk> {
     segments: VecDeque<HoldSegment>,
     /// The last segment's file, while it is being written.
     open: Option<D::File>,
+    in_flight: Option<InFlightFile<D>>,
     /// Number and size of a retired file kept for reuse, because its pages are already cached.
     spare_segment: Option<(u64, u64)>,
     sources: BTreeMap<SourceKey, RecordedSource>,
@@ -130,6 +136,7 @@ impl<D: Disk> HoldDir<D> {
             next_number: segments.back().map_or(1, |it| it.number + 1),
             segments,
             open: None,
+            in_flight: None,
             spare_segment: None,
             sources: BTreeMap::new(),
             fault: None,
@@ -147,9 +154,34 @@ impl<D: Disk> HoldDir<D> {
         records: &mut [(Record<'_>, &Arc<GroupState>)],
     ) -> Vec<Result<(), HoldDirFault>> {
         records.iter_mut().for_each(|(record, group)| self.register(record, group));
-        let (mut results, taken_max) = (Vec::new(), self.space.bytes_for_new_records());
-        while results.len() < records.len() {
-            let rest = &records[results.len()..];
+        let mut results = Vec::with_capacity(records.len());
+        // The records that have gathered before a sent one keep their order with it.
+        for run in records.chunk_by(|one, next| one.0.series.is_none() && next.0.series.is_none()) {
+            match run {
+                [(record, group)] if self.put_in_flight(record, group) => results.push(Ok(())),
+                _ => self.append_to_journal(run, &mut results),
+            }
+        }
+        results
+    }
+
+    fn append_to_journal(
+        &mut self,
+        records: &[(Record<'_>, &Arc<GroupState>)],
+        results: &mut Vec<Result<(), HoldDirFault>>,
+    ) {
+        let answered = Vec::from_iter(records.iter().map(|(record, _)| {
+            let file = self.in_flight.as_mut();
+            file.filter(|_| record.content.kind == RecordKind::Answered)?.take(record)
+        }));
+        let records =
+            Vec::from_iter(records.iter().zip(&answered).map(|((record, group), sent)| {
+                let stored =
+                    sent.as_ref().map(|it| Cow::Owned(record.stored(&it.head, &it.series)));
+                (stored.unwrap_or(Cow::Borrowed(record)), group)
+            }));
+        let (before, taken_max) = (results.len(), self.space.bytes_for_new_records());
+        while let rest @ [_, ..] = &records[results.len() - before..] {
             let allowed = rest
                 .iter()
                 .take_while(|(_, group)| !self.full_tenants.contains(&group.name.tenant))
@@ -158,14 +190,55 @@ impl<D: Disk> HoldDir<D> {
                 results.push(Err(HoldDirFault::Full));
                 continue;
             }
-            let rest = rest[..allowed].iter().map(|(record, _)| record);
+            let rest = rest[..allowed].iter().map(|(record, _)| &**record);
             match self.use_disk(|dir| dir.write(rest, taken_max)) {
                 Ok(count) => results.resize(results.len() + count, Ok(())),
                 // A smaller record may still fit.
                 Err(fault) => results.push(Err(fault)),
             }
         }
-        results
+    }
+
+    /// Returns false if the record must go to the journal, which also reports a disk's errors.
+    fn put_in_flight(&mut self, record: &Record<'_>, group: &GroupState) -> bool {
+        let is_allowed = self.fault.is_none() && !self.full_tenants.contains(&group.name.tenant);
+        let Some(series) = record.series.as_ref().filter(|_| is_allowed) else { return false };
+        let bytes = self.space.segment_bytes / 2;
+        if self.in_flight.is_none() && self.space.take(bytes, self.space.bytes_for_new_records()) {
+            self.in_flight = InFlightFile::create(&mut self.disk, bytes).ok();
+            self.space.release_bytes(if self.in_flight.is_some() { 0 } else { bytes });
+        }
+        let put = |dir: &mut Self| {
+            let (file, now) = (dir.in_flight.as_mut(), dir.clock.now());
+            file.is_some_and(|it| it.put(&mut dir.disk, (record, series), now).unwrap_or(false))
+        };
+        put(self) || self.journal_in_flight(Millis::NEVER).is_ok() && put(self)
+    }
+
+    /// Moves the records of the requests that were sent until then to the journal.
+    fn journal_in_flight(&mut self, until: Millis) -> Result<(), HoldDirFault> {
+        let Some(file) = &mut self.in_flight else { return Ok(()) };
+        let bytes = file.take_older(&mut self.disk, until)?;
+        Records::of(&bytes, IN_FLIGHT_SALT).try_for_each(|it| self.rewrite(&it))
+    }
+
+    /// Appends a record that already has its sequence number.
+    pub(super) fn rewrite(&mut self, record: &Record<'_>) -> Result<(), HoldDirFault> {
+        self.write([record], self.space.bytes_for_new_records()).map(drop)
+    }
+
+    /// Moves all requests in flight to the journal, and deletes their file. A stop ends with this.
+    pub fn close_in_flight(&mut self) -> Result<(), HoldDirFault> {
+        self.journal_in_flight(Millis::NEVER)?;
+        self.space.release_bytes(self.in_flight.take().map_or(0, |it| it.bytes_max));
+        Ok(self.disk.remove_if_there(IN_FLIGHT_FILE)?)
+    }
+
+    /// Returns whether the next tick can wait until the files have to be checked.
+    pub fn is_at_rest(&self) -> bool {
+        self.in_flight.as_ref().is_none_or(InFlightFile::is_empty)
+            && self.segments.front().is_none_or(|it| self.is_needed(it))
+            && self.space.taken() < self.space.bytes_max / 2
     }
 
     /// Assigns a record its sequence number, and notes its source so that its file is kept.
@@ -199,7 +272,18 @@ impl<D: Disk> HoldDir<D> {
             if dir.clock.now().since(dir.checked_at) >= CHECKED_EVERY {
                 dir.check_files()?;
             }
-            let Some(oldest) = dir.segments.front() else { return dir.remove_spare() };
+            // A journal that is full must still be tidied.
+            match dir.journal_in_flight(dir.clock.now().since(IN_FLIGHT_MAX)) {
+                Ok(()) | Err(HoldDirFault::Full) => {}
+                Err(fault) => return Err(fault),
+            }
+            dir.in_flight.iter_mut().try_for_each(|it| it.clear_if_empty(&mut dir.disk))?;
+            let Some(oldest) = dir.segments.front() else {
+                if dir.in_flight.as_ref().is_some_and(InFlightFile::is_empty) {
+                    dir.close_in_flight()?;
+                }
+                return dir.remove_spare();
+            };
             if !dir.is_needed(oldest) {
                 return dir.retire_oldest();
             }
@@ -246,12 +330,14 @@ impl<D: Disk> HoldDir<D> {
         }
         let is_gone = |it: &HoldSegment| !names.contains(&segment_name(it.number));
         if !self.segments.iter().any(is_gone) {
-            return Ok(());
+            let is_there = self.in_flight.is_none() || names.contains(IN_FLIGHT_FILE);
+            return if is_there { Ok(()) } else { self.close_in_flight() };
         }
         self.open.take_if(|_| self.segments.back().is_some_and(is_gone));
         self.space
             .release_bytes(self.segments.iter().filter(|it| is_gone(it)).map(|it| it.bytes).sum());
         self.segments.retain(|it| !is_gone(it));
+        self.close_in_flight()?;
         Err(HoldDirFault::Removed)
     }
 

@@ -5,10 +5,13 @@ use crate::election::group_state::GroupRegistry;
 use crate::election::source::{GroupName, SourceName, Weight};
 use crate::journal::io::recovery::{self, HoldDirSettings, OpenedHoldDir};
 use crate::journal::io::summaries::build_record;
+use crate::journal::packed_series::PackedSeries;
 use crate::journal::record::RecordContent;
+use crate::ledger::io::driver::inherited::Inherited;
 use crate::queue::io::disk::LockedDir;
 use crate::support::time::SimulatedTime;
 use crate::wire::remote_write::protocol::Protocol;
+use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::write_request::WriteRequest;
 
 const BYTES_MAX: u64 = 160_000;
@@ -49,6 +52,65 @@ impl Process {
         dir.on_tick_100ms()?;
         dir.append_all(&mut [(record, &seat)]).remove(0)
     }
+
+    /// Records that the request with this number is sent, or answered.
+    fn record(&mut self, kind: RecordKind, number: u8) {
+        let (name, address) = (SourceName::Named((*b"a").into()), ([10, 0, 0, 1], 1).into());
+        let attached = self.groups.attach(&GroupName::default(), &name, Weight(0), address);
+        let (seat, source) = attached.expect("there is room");
+        let request = WriteRequest::new(vec![number; 1000], 0, Protocol::V1);
+        let (sent, is_sent) = (RecordContent::sent(&request, b""), kind == RecordKind::Sent);
+        let content = if is_sent { sent } else { sent.answered() };
+        let series = PackedSeries::of(&Reading::default(), &[], number.into()).filter(|_| is_sent);
+        let record = Record { series, ..build_record(&seat, &source, content, UnixMillis(1)) };
+        assert_eq!(self.opened.dir.append_all(&mut [(record, &seat)]), [Ok(())]);
+    }
+
+    fn found(&self) -> Vec<(RecordKind, Option<u8>)> {
+        let found = self.opened.records.iter().map(|it| match &it.2 {
+            Inherited::Held(it) => (RecordKind::Held, Some(it.body()[0])),
+            Inherited::Sent(it) => (RecordKind::Sent, Some(it.body()[0])),
+            Inherited::Stored(_, it) => (RecordKind::Stored, it.seed().map(|it| it as u8)),
+            Inherited::Answered(_) => (RecordKind::Answered, None),
+        });
+        found.collect()
+    }
+}
+
+#[test]
+fn an_answered_request_leaves_its_series_and_an_unanswered_one_its_body_through_two_crashes() {
+    use RecordKind::{Answered, Sent, Stored};
+    let folder = tempfile::tempdir().expect("a new folder");
+    let mut process = Process::start(folder.path());
+    for (kind, number) in [(Sent, 1), (Answered, 1), (Sent, 2), (Sent, 3), (Answered, 3)] {
+        process.record(kind, number);
+    }
+    assert!(process.opened.dir.segments[0].written < 1000, "it has no body");
+    for _ in 0..2 {
+        drop(process);
+        process = Process::start(folder.path());
+        assert_eq!(process.found(), [(Stored, Some(1)), (Sent, Some(2)), (Stored, Some(3))]);
+        assert_eq!((process.opened.seed, &process.opened.warnings), (Some(3), &vec![]));
+    }
+}
+
+#[test]
+fn requests_that_always_overlap_fit_into_the_file_for_those_in_flight() {
+    let folder = tempfile::tempdir().expect("a new folder");
+    let mut process = Process::start(folder.path());
+    process.record(RecordKind::Sent, 0);
+    for number in 1..=40 {
+        process.record(RecordKind::Sent, number);
+        process.record(RecordKind::Answered, number - 1);
+    }
+    let bytes = folder.path().join(IN_FLIGHT_FILE).metadata().expect("it is there").len();
+    assert!(bytes <= BYTES_MAX / 32, "{bytes}");
+    drop(process);
+    let found = Process::start(folder.path()).found();
+    let count = |kind| found.iter().filter(|it| it.0 == kind).count();
+    assert_eq!(Vec::from_iter(found.iter().filter_map(|it| it.1)), Vec::from_iter(0..=40));
+    assert_eq!(count(RecordKind::Sent), count(RecordKind::Answered) + 1);
+    assert!(count(RecordKind::Stored) > 20, "{found:?}");
 }
 
 #[test]

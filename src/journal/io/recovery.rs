@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use crate::base::limits::{HOLD_WINDOW, LARGE_BODIES_BYTES_MAX};
+use crate::base::limits::{HOLD_SEGMENT_BYTES, HOLD_WINDOW, LARGE_BODIES_BYTES_MAX};
 use crate::base::source_key::SourceKey;
 use crate::base::text::counted;
 use crate::base::time::UnixMillis;
@@ -19,8 +19,11 @@ use crate::election::source_state::SourceState;
 use crate::journal::io::hold_dir::{
     HoldDir, HoldDirSpace, HoldSegment, read_segment, segment_name, spare_name,
 };
+use crate::journal::io::in_flight::{IN_FLIGHT_FILE, IN_FLIGHT_SALT};
 use crate::journal::io::summaries::{take_in, to_inherited};
-use crate::journal::record::{END, Record, RecordKind, RecordSource, Records, SEGMENT_HEAD};
+use crate::journal::record::{
+    END, Record, RecordKind, RecordSource, Records, SEGMENT_HEAD, SEGMENT_HEAD_1,
+};
 use crate::ledger::io::driver::inherited::Inherited;
 use crate::queue::format::Salt;
 use crate::queue::io::disk::Disk;
@@ -43,6 +46,8 @@ pub struct OpenedHoldDir<D: Disk> {
     pub records: Vec<(Arc<GroupState>, Arc<SourceState>, Inherited, UnixMillis)>,
     /// Number of held requests among the records.
     pub held: usize,
+    /// The seed of the series' identities in the newest record that has some.
+    pub seed: Option<u64>,
     /// Warnings to log, such as damaged files.
     pub warnings: Vec<String>,
     /// The time in which records that may have been needed are unreadable, or beyond a limit.
@@ -58,6 +63,7 @@ pub fn open<D: Disk>(
 ) -> io::Result<OpenedHoldDir<D>> {
     let mut files = disk.list()?;
     files.sort_unstable();
+    let in_flight = read_in_flight(&mut disk, &files);
     let mut found = FoundRecords { next_time: Some(clock.unix_now()), ..FoundRecords::default() };
     for (name, bytes) in files.into_iter().rev() {
         let Some(Ok(number)) = name.get(..12).map(|it| u64::from_str_radix(it, 16)) else {
@@ -69,11 +75,17 @@ pub fn open<D: Disk>(
             found.read(&mut disk, HoldSegment::new(number, bytes), settings)?;
         }
     }
+    let unanswered = Records::of(&in_flight, IN_FLIGHT_SALT);
+    let unanswered = Vec::from_iter(unanswered.filter(|it| found.on_in_flight(it, settings)));
     let FoundRecords { segments, mut records, mut warnings, last_sequence, mut dropped, .. } =
         found;
     let space = Arc::new(HoldDirSpace::new(settings.bytes_max, &segments, last_sequence + 1));
     let mut dir = HoldDir::new(disk, space, clock, segments);
     records.sort_by_key(|record| record.sequence);
+    let seed = records.iter().rev().find_map(|it| match &it.inherited {
+        Inherited::Stored(_, series) => series.seed(),
+        _ => None,
+    });
     let (all, mut taken, mut held) = (records.len(), Vec::new(), 0);
     for FoundRecord { time, source: recorded, inherited, .. } in records {
         if let Ok((seat, source)) = take_in(groups, &recorded, time, clock.now()) {
@@ -88,7 +100,20 @@ pub fn open<D: Disk>(
         let records = counted(beyond as u64, "record");
         warnings.push(format!("dropped {records} beyond --max-groups or --max-sources"));
     }
-    Ok(OpenedHoldDir { dir, records: taken, held, warnings, dropped })
+    // This process may end before their answers too.
+    let moved = unanswered.iter().try_for_each(|it| dir.rewrite(it));
+    if let Err(fault) = moved.and(dir.close_in_flight()) {
+        warnings.push(format!("the requests that were in flight are only in memory: it {fault}"));
+    }
+    Ok(OpenedHoldDir { dir, records: taken, held, seed, warnings, dropped })
+}
+
+/// An error is no loss: the sources have had no answer for these requests.
+fn read_in_flight(disk: &mut impl Disk, files: &[(String, u64)]) -> Vec<u8> {
+    let bytes = files.iter().find(|it| it.0 == IN_FLIGHT_FILE).map_or(0, |it| it.1);
+    let mut content = vec![0; bytes.min(HOLD_SEGMENT_BYTES) as usize];
+    let read = disk.open(IN_FLIGHT_FILE).and_then(|file| disk.read(&file, 0, &mut content));
+    read.map(|()| content).unwrap_or_default()
 }
 
 fn joined(span: Option<[UnixMillis; 2]>, [from, to]: [UnixMillis; 2]) -> Option<[UnixMillis; 2]> {
@@ -139,7 +164,7 @@ impl FoundRecords {
             [SEGMENT_HEAD, &END].concat()
         });
         let (head, rest) = content.split_at(SEGMENT_HEAD.len().min(content.len()));
-        if let Some([b'2'..=b'9', b'\n']) = head.strip_prefix(b"HLHOLD") {
+        if let Some([b'3'..=b'9', b'\n']) = head.strip_prefix(b"HLHOLD") {
             return Err(io::Error::other(format!("{name} was written by a later release")));
         }
         let (mut records, mut whole) = (Records::of(rest, Salt(segment.number)), Vec::new());
@@ -148,7 +173,7 @@ impl FoundRecords {
             segment.add(record.source.key(), record.time, end - segment.written);
             whole.push(record);
         }
-        if head != SEGMENT_HEAD || !records.rest().starts_with(&END) {
+        if ![SEGMENT_HEAD, SEGMENT_HEAD_1].contains(&head) || !records.rest().starts_with(&END) {
             let at = segment.written;
             self.warnings
                 .push(format!("{name} is damaged at byte {at}, so the rest of it is skipped"));
@@ -172,8 +197,22 @@ impl FoundRecords {
         }
     }
 
+    /// Takes a record of the in-flight file, after those of the journal. Returns false if the journal
+    /// has the request, or shows that the file is stale, as it may be after a power cut.
+    fn on_in_flight(&mut self, record: &Record<'_>, settings: &HoldDirSettings) -> bool {
+        let Record { sequence, time, ref source, content, .. } = *record;
+        self.last_sequence = self.last_sequence.max(sequence);
+        let seat = (source.group.clone(), source.summary.seat.as_ref().map(|it| it.number));
+        let is_needed = self.tracked_since_by_group.get(&seat).is_none_or(|it| time >= *it)
+            && self.sent.insert((source.key(), content.id));
+        let inherited = to_inherited(&content, &settings.replica_labels).filter(|_| is_needed);
+        let found = |inherited| FoundRecord { sequence, time, source: source.clone(), inherited };
+        self.records.extend(inherited.map(found));
+        is_needed
+    }
+
     fn on_record(&mut self, record: Record<'_>, settings: &HoldDirSettings) {
-        let Record { sequence, time, source, content } = record;
+        let Record { sequence, time, source, content, .. } = record;
         self.last_sequence = self.last_sequence.max(sequence);
         let seat = source.summary.seat.as_ref();
         let tracked_since =
@@ -185,9 +224,13 @@ impl FoundRecords {
             RecordKind::Held | RecordKind::HeldWithLabels => {
                 !is_old || seat.is_some_and(|seat| !seat.is_placed)
             }
-            RecordKind::Sent if !self.sent.insert((source.key(), content.id)) => false,
+            RecordKind::Sent | RecordKind::Stored
+                if !self.sent.insert((source.key(), content.id)) =>
+            {
+                false
+            }
             // Old records get less memory: they only show what is stored of infrequent series.
-            RecordKind::Sent | RecordKind::Answered => {
+            RecordKind::Sent | RecordKind::Stored | RecordKind::Answered => {
                 let has_room =
                     self.sent_bytes < settings.memory_bytes_max / if is_old { 4 } else { 1 };
                 self.sent_bytes += if has_room {

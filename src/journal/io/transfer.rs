@@ -46,7 +46,7 @@ pub fn encode(
         match inherited {
             Inherited::Held(request) => put(source, RecordContent::held(request, &head), *recorded),
             Inherited::Sent(request) => put(source, RecordContent::sent(request, &head), *recorded),
-            Inherited::Answered(_) => {}
+            Inherited::Answered(_) | Inherited::Stored(..) => {}
         }
     }
     bytes

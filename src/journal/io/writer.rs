@@ -20,7 +20,7 @@
 use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::Duration;
@@ -39,7 +39,7 @@ use crate::base::limits::{
 };
 use crate::base::time::Millis;
 use crate::election::group_state::GroupState;
-use crate::journal::io::hold_dir::{HoldDir, HoldDirFault, HoldDirSpace};
+use crate::journal::io::hold_dir::{CHECKED_EVERY, HoldDir, HoldDirFault, HoldDirSpace};
 use crate::journal::record::{Record, RecordKind};
 use crate::queue::io::disk::Disk;
 use crate::runtime::clock::Clock;
@@ -60,6 +60,8 @@ pub struct HoldDirWriter {
     is_stopping: AtomicBool,
     has_ended: AtomicBool,
     is_slow: AtomicBool,
+    /// The thread has had no record since its last tick, and sleeps for longer than 100 ms.
+    is_resting: AtomicBool,
     /// When the current I/O began. Like all times here it is in milliseconds, with 0 for none.
     busy_since: AtomicU64,
     /// Time spent in slow I/O since the disk was last fast.
@@ -138,6 +140,7 @@ impl WriterThread {
             is_stopping: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
             is_slow: AtomicBool::new(false),
+            is_resting: AtomicBool::new(false),
             busy_since: AtomicU64::new(0),
             slow_io_time: AtomicU64::new(0),
             slow_until: AtomicU64::new(0),
@@ -190,7 +193,9 @@ impl HoldDirWriter {
         }
         self.bytes.fetch_add(queued.bytes(), Ordering::Relaxed);
         self.inbox.push(queued);
-        if wait != WriteWait::None {
+        // Pairs with the fence in `run`: either the thread finds the record, or this finds it resting.
+        fence(Ordering::SeqCst);
+        if wait != WriteWait::None || self.is_resting.load(Ordering::Relaxed) {
             self.wake();
         }
         ticket
@@ -228,9 +233,12 @@ impl HoldDirWriter {
     }
 
     fn run<D: Disk>(&self, mut dir: HoldDir<D>) {
-        let (mut batch, mut next_tick) = (Vec::new(), Millis(0));
+        let (mut batch, mut next_tick, mut has_written) = (Vec::new(), Millis(0), false);
         while self.take_batch(&mut batch, next_tick) {
+            let now = self.clock.now();
             if !batch.is_empty() {
+                self.is_resting.store(false, Ordering::Relaxed);
+                (has_written, next_tick) = (true, next_tick.min(now.after(TICK_100MS)));
                 self.write_batch(&mut dir, &mut batch);
             }
             if self.clock.now() >= next_tick {
@@ -240,9 +248,14 @@ impl HoldDirWriter {
                     }
                     self.fault.force_push(fault);
                 }
-                next_tick = self.clock.now().after(TICK_100MS);
+                let rests = !std::mem::take(&mut has_written) && dir.is_at_rest();
+                self.is_resting.store(rests, Ordering::Relaxed);
+                fence(Ordering::SeqCst);
+                next_tick = self.clock.now().after(if rests { CHECKED_EVERY } else { TICK_100MS });
             }
         }
+        // If this fails, the next process finds the requests where they are.
+        let _ = dir.close_in_flight();
         self.has_ended.store(true, Ordering::Relaxed);
         self.set_timer(Millis(1));
     }
@@ -399,13 +412,14 @@ impl QueuedRecord {
         group: Arc<GroupState>,
         (wait, core): (WriteWait, &Arc<CoreWaker>),
     ) -> QueuedRecord {
-        let Record { sequence, time, ref source, content } = *record;
+        let Record { sequence, time, ref source, content, ref series } = *record;
         let body = match request.map(WriteRequest::bytes) {
             Some((bytes, whole)) => (bytes, whole.end - content.body.len()..whole.end),
             None => (Arc::new(content.body.to_vec()), 0..content.body.len()),
         };
-        let (source, head) = (source.clone(), content.head.into());
-        let record = Record { sequence, time, source, content: content.with_bytes(&[], &[]) };
+        let (source, series, head) = (source.clone(), series.clone(), content.head.into());
+        let record =
+            Record { sequence, time, source, content: content.with_bytes(&[], &[]), series };
         let (ticket, core) = (WriteTicket::default(), core.clone());
         QueuedRecord { record, head, body, group, wait, ticket, core }
     }

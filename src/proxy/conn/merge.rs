@@ -48,6 +48,8 @@ struct Arrival {
     core: Arc<CoreHandle>,
     clock: Clock,
     decoded_bytes_max: usize,
+    /// The seed of the series' identities.
+    seed: u64,
 }
 
 /// The ledger's reply to an [`Arrival`].
@@ -80,6 +82,7 @@ impl SourceConn {
                 source: self.resolver.source().clone(),
                 request: write.clone(),
                 path: self.resolver.path(),
+                series: None,
             },
             opened: body.opened.take(),
             written: None,
@@ -89,6 +92,7 @@ impl SourceConn {
             core: core.handle.clone(),
             clock: core.clock,
             decoded_bytes_max: core.config().decoded_bytes_max,
+            seed: core.ledgers.context.hasher.seed(),
         };
         let (mut commit, counts) = self.ask_ledger(arrival).await?;
         let mut answer = None;
@@ -210,6 +214,10 @@ impl Arrival {
         self.opened = reader
             .with_size_limit(self.decoded_bytes_max, |it| it.read(request, opened, &aliases))
             .ok();
+        self.push.series = None;
+        if let Some(reading) = self.opened.as_ref().and_then(|it| it.reading.as_ref()) {
+            self.push.pack(reading, &aliases, self.seed, self.journal);
+        }
         self
     }
 
@@ -223,7 +231,7 @@ impl Arrival {
     /// restored.
     fn ask(mut self, ledger: &mut LedgerDriver) -> (Arrival, LedgerReply) {
         let Arrival { push, core, opened, shard_label, clock, .. } = &mut self;
-        let Push { seat, source, request, path } = push;
+        let Push { seat, source, request, path, .. } = push;
         let at = Moment { now: clock.now(), unix_now: clock.unix_now() };
         let reading = opened.as_ref().and_then(|it| it.reading.as_ref());
         if let Some(reading) = reading.filter(|_| shard_label.is_some())

@@ -46,6 +46,7 @@ static MASKS: [u8; 2 * TEXT_BYTES_MAX] = {
 
 /// Identity of a series. Equal sets of label pairs have the same one, in any order and in both
 /// versions of remote write. It depends on the secret of the process, which the nodes of a cluster share.
+/// `--hold-dir` has identities, so a change of the hash is a new version of its format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SeriesId(pub u128);
 
@@ -63,6 +64,7 @@ pub(super) struct TextHash(u128);
 /// Computes identities with the secret of the process.
 #[derive(Clone)]
 pub struct SeriesHasher {
+    seed: u64,
     /// NH keys for a label name or value.
     keys: BlockKeys,
     /// A key for each text length, so that zero padding can't make two texts collide.
@@ -88,6 +90,7 @@ impl SeriesHasher {
         let mut secret = [0; SECRET_WORDS * 8];
         secret.as_chunks_mut().0.fill_with(|| key().to_le_bytes());
         SeriesHasher {
+            seed,
             keys: std::array::from_fn(|_| std::array::from_fn(|_| key())),
             keys_by_length: Box::new(std::array::from_fn(|_| {
                 u128::from(key()) << 64 | u128::from(key())
@@ -95,6 +98,10 @@ impl SeriesHasher {
             secret,
             piece_keys: Box::new(std::array::from_fn(|_| std::array::from_fn(|_| [key(), key()]))),
         }
+    }
+
+    pub fn seed(&self) -> u64 {
+        self.seed
     }
 
     /// Returns the identity of a series with these label pairs, in any order.

@@ -152,7 +152,7 @@ fn a_kill_during_or_after_the_reading_is_no_failed_start() {
 fn a_start_that_ends_with_an_error_message_is_no_failed_start() {
     let scene = Scene::new();
     let later = scene.path("0000000000ff.hold");
-    fs::write(&later, "HLHOLD2\n").expect("it is ours");
+    fs::write(&later, "HLHOLD3\n").expect("it is ours");
     (0..3).for_each(|_| assert_eq!(scene.exit_code(""), Some(1)));
     fs::remove_file(later).expect("it is ours");
     scene.assert_held_requests_are_sent();

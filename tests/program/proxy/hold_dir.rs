@@ -170,7 +170,7 @@ fn a_folder_of_another_process_or_of_a_later_release_is_left_alone() {
     assert!(refusal(&folder).contains("another Highlander process is using it"));
     let folder = Folder::new();
     fs::create_dir(folder.path().join("hold")).expect("it is ours");
-    fs::write(folder.path().join("hold/000000000001.hold"), "HLHOLD2\n").expect("it is ours");
+    fs::write(folder.path().join("hold/000000000001.hold"), "HLHOLD3\n").expect("it is ours");
     assert!(refusal(&folder).contains("000000000001.hold was written by a later release"));
     assert_eq!(files(&folder).len(), 1);
 }

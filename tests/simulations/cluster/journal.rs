@@ -181,14 +181,16 @@ impl Node {
                 kept.extend(taken.map(|(record, seat)| {
                     let mut bytes = Vec::new();
                     record.put_copy(&mut bytes);
-                    (bytes, seat)
+                    (bytes, record.series, seat)
                 }));
             }
             Ok::<(), Refusal>(())
         };
         let taken = take_all();
-        for (bytes, seat) in &kept {
-            Records::of(bytes, COPY_SALT).for_each(|mut it| self.append(&mut it, seat));
+        for (bytes, series, seat) in &kept {
+            for record in Records::of(bytes, COPY_SALT) {
+                self.append(&mut Record { series: series.clone(), ..record }, seat);
+            }
         }
         let news = Records::of(bytes, COPY_SALT).filter_map(|it| news_of(&it));
         for (group, news) in news.filter(|_| taken.is_ok()) {
@@ -254,7 +256,9 @@ fn news_of(record: &Record<'_>) -> Option<(Group, News)> {
         RecordKind::Held | RecordKind::HeldWithLabels | RecordKind::Sent => {
             News::Inherited(read(protocol, body))
         }
-        RecordKind::Answered | RecordKind::Source | RecordKind::Table => return None,
+        RecordKind::Answered | RecordKind::Stored | RecordKind::Source | RecordKind::Table => {
+            return None;
+        }
     };
     Some((Group::of(&record.source.group), news))
 }

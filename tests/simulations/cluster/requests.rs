@@ -205,14 +205,17 @@ impl Node {
         let reading = reading.and_then(|opened| opened.reading).expect("it is well formed");
         source.on_sent(core);
         source.on_decoded(core, &reading, at.unix_now);
+        let mut push = Push { seat, source, request, path, series: None };
+        let seed = self.ledgers.context.hasher.seed();
+        push.pack(&reading, &shared.aliases(), seed, self.journal.mode());
         let intake = shared.ledger.lock_blocking().on_request(
-            (&seat, &source),
-            &request,
+            (&push.seat, &push.source),
+            &push.request,
             Some(reading),
             path,
             at,
         );
-        let (push, mut chosen) = (Push { seat, source, request, path }, None);
+        let mut chosen = None;
         let encode = |request: &WriteRequest, outgoing: &Outgoing| {
             let written = self.body_reader.write(request, None, &outgoing.content);
             chosen.insert(written.expect("it was read")).clone()

@@ -135,9 +135,6 @@ impl Node {
             grouped_pair_labels: rules.group_labels.pair_labels(),
             ..ThreadSettings::default()
         };
-        // Only the nodes of a cluster share their secret.
-        let hasher = SeriesHasher::new(if nodes > 1 { 1 } else { born });
-        let ledgers = process::ledgers(&groups, settings, 1 << 30, hasher.clone());
         let wall_time: &SimulatedTime = Box::leak(Box::new(SimulatedTime::at(born * 1_000_000)));
         let (clock, me) =
             (Clock::new(wall_time), Identity { address: address(place, 0), generation: born });
@@ -152,6 +149,13 @@ impl Node {
         let peers = Vec::from_iter((0..nodes).map(|it| address(it, 0)));
         let Files { journal, losses, groups: saved } =
             files.unwrap_or(Files { journal: SimDisk::sound(0), losses: Vec::new(), groups: None });
+        let (memory_bytes_max, replica_labels) = (usize::MAX, rules.replica_labels.clone());
+        let hold_dir = HoldDirSettings { bytes_max: 64 << 20, memory_bytes_max, replica_labels };
+        let opened =
+            recovery::open(journal.clone(), &hold_dir, &groups, clock).expect("the disk works");
+        // Only the nodes of a cluster share their secret.
+        let hasher = SeriesHasher::new(if nodes > 1 { 1 } else { opened.seed.unwrap_or(born) });
+        let ledgers = process::ledgers(&groups, settings, 1 << 30, hasher.clone());
         ledgers.context.losses.restore(losses);
         expect_silent_groups(
             &ledgers.context,
@@ -160,10 +164,6 @@ impl Node {
         if let Some(saved) = saved.and_then(|it| Saved::parse(it.as_bytes())) {
             *ledgers.context.values.all.lock_blocking() = Values::restored(saved, Millis(1));
         }
-        let (memory_bytes_max, replica_labels) = (usize::MAX, rules.replica_labels.clone());
-        let hold_dir = HoldDirSettings { bytes_max: 64 << 20, memory_bytes_max, replica_labels };
-        let opened =
-            recovery::open(journal.clone(), &hold_dir, &groups, clock).expect("the disk works");
         let mut reader = BodyReader::new(hasher, DECODED_BYTES_MAX);
         for (seat, source, inherited, unix_now) in opened.records {
             let at = Moment { now: Millis(1), unix_now };
@@ -376,14 +376,17 @@ impl Node {
             return Ok(());
         }
         source.on_decoded(0, &reading, at.unix_now);
+        let (seat, source) = (seat.clone(), source.clone());
+        let mut push = Push { seat, source, request, path: Path::Usual, series: None };
+        let seed = self.ledgers.context.hasher.seed();
+        push.pack(&reading, &shared.aliases(), seed, self.journal_mode());
         let intake = shared.ledger.lock_blocking().on_request(
-            (seat, source),
-            &request,
+            (&push.seat, &push.source),
+            &push.request,
             Some(reading),
             Path::Usual,
             at,
         );
-        let push = Push { seat: seat.clone(), source: source.clone(), request, path: Path::Usual };
         let commit = Commit::of_push(push, intake, self.journal_mode(), |_, it| self.encode(it));
         self.commit(&shared, commit.map_err(|_| Refused)?)
     }

@@ -6,6 +6,7 @@ use super::{HeldBody, LedgerDriver, OtherHolder, SenderKind, SentElsewhere};
 use crate::base::limits::COPIES_DEADLINE;
 use crate::base::time::UnixMillis;
 use crate::election::source_state::SourceState;
+use crate::journal::packed_series::PackedSeries;
 use crate::ledger::io::context::Moment;
 use crate::ledger::rule::LedgerRole;
 use crate::wire::remote_write::samples::Reading;
@@ -18,6 +19,8 @@ pub enum Inherited {
     Sent(WriteRequest),
     /// The request with this [`WriteRequest::received_digest`] got a final response.
     Answered(u64),
+    /// A request that was sent and answered. It has only its head.
+    Stored(WriteRequest, PackedSeries),
 }
 
 /// Whose record it is.
@@ -33,7 +36,9 @@ pub enum RecordOrigin {
 impl Inherited {
     pub fn request(&self) -> Option<&WriteRequest> {
         match self {
-            Inherited::Held(request) | Inherited::Sent(request) => Some(request),
+            Inherited::Held(request) | Inherited::Sent(request) | Inherited::Stored(request, _) => {
+                Some(request)
+            }
             Inherited::Answered(_) => None,
         }
     }
@@ -108,23 +113,25 @@ impl LedgerDriver {
             (Inherited::Sent(request), Some(reading)) => {
                 self.on_sent(body(request), origin, reading, at)
             }
-            (Inherited::Sent(_), None) => {}
-            (Inherited::Answered(digest), _) => {
-                if let Some(sent) = self.sent_elsewhere.remove(digest) {
-                    self.body_bytes -= sent.bytes();
-                    self.before_stored_elsewhere(at.now);
-                    self.ledger.on_stored_elsewhere(
-                        (sent.source, sent.request),
-                        &sent.samples,
-                        at.now,
-                    );
-                }
+            (Inherited::Stored(request, _), Some(reading)) => {
+                self.on_sent(body(request), origin, reading, at);
+                self.on_answered(request.received_digest(), at);
             }
+            (Inherited::Sent(_) | Inherited::Stored(..), None) => {}
+            (Inherited::Answered(digest), _) => self.on_answered(*digest, at),
         }
         if let Some(at) = changed_at.filter(|_| self.ledger.last_request() != before) {
             self.withhold(at, self.ledger.last_request());
         }
         self.release();
+    }
+
+    fn on_answered(&mut self, digest: u64, at: Moment) {
+        if let Some(sent) = self.sent_elsewhere.remove(&digest) {
+            self.body_bytes -= sent.bytes();
+            self.before_stored_elsewhere(at.now);
+            self.ledger.on_stored_elsewhere((sent.source, sent.request), &sent.samples, at.now);
+        }
     }
 
     /// Tells the ledger whose standby a source was. Their series no longer show that if one of them
