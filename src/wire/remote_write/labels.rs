@@ -29,7 +29,7 @@ pub(super) fn label_pairs<'b>(
     body: &'b [u8],
     symbols: &Symbols,
 ) -> Result<Vec<Label<'b>>, BodyError> {
-    let mut labels = Vec::new();
+    let mut labels = Vec::with_capacity(16);
     each_label(protocol, series, (body, symbols), |label| push_label(&mut labels, label))?;
     Ok(labels)
 }
@@ -250,6 +250,14 @@ pub(super) const TAG_VALUE: u8 = 2 << 3 | 2;
 /// Appends a label as a Prometheus writes it in version 1: name before value, shortest lengths, and no field for an
 /// empty string.
 pub(super) fn put_label(canonical: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+    let bytes = name.len() + value.len() + 4;
+    if bytes < 0x80 && !name.is_empty() && !value.is_empty() {
+        canonical.reserve(bytes + 2);
+        canonical.extend_from_slice(&[TAG_LABEL, bytes as u8, TAG_NAME, name.len() as u8]);
+        canonical.extend_from_slice(name);
+        canonical.extend_from_slice(&[TAG_VALUE, value.len() as u8]);
+        return canonical.extend_from_slice(value);
+    }
     canonical.push(TAG_LABEL);
     put_varint(canonical, (part_bytes(name) + part_bytes(value)) as u64);
     for (number, bytes) in [(LABEL_NAME, name), (LABEL_VALUE, value)] {
@@ -285,7 +293,8 @@ impl LabelSet {
         let mut labels: Vec<Label<'_>> =
             pairs.into_iter().map(|(name, value)| (name.as_ref(), value.as_ref())).collect();
         labels.sort_unstable();
-        let mut text = Vec::new();
+        let mut text =
+            Vec::with_capacity(labels.iter().map(|it| it.0.len() + it.1.len() + 6).sum());
         for (name, value) in labels {
             put_label(&mut text, name, value);
         }
