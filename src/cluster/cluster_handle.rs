@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use crossbeam::channel::{Receiver, Sender, bounded};
 use crossbeam::queue::ArrayQueue;
 
 use crate::base::limits::{LEAD_TRANSFERS_MAX, REPORTS_WAITING_MAX};
@@ -28,6 +29,8 @@ pub struct ClusterHandle {
     pub own_reports: ArrayQueue<Vec<u8>>,
     /// Chunks of the other nodes' status, each with the node's gossip address.
     pub peer_reports: ArrayQueue<(SocketAddr, Vec<u8>)>,
+    /// Has a message when there are such chunks, or the other nodes have changed.
+    news: (Sender<()>, Receiver<()>),
 }
 
 impl Default for ClusterHandle {
@@ -42,6 +45,7 @@ impl Default for ClusterHandle {
             lead_transfers: ArrayQueue::new(LEAD_TRANSFERS_MAX),
             own_reports: ArrayQueue::new(REPORTS_WAITING_MAX),
             peer_reports: ArrayQueue::new(REPORTS_WAITING_MAX),
+            news: bounded(1),
         }
     }
 }
@@ -67,6 +71,16 @@ impl ClusterHandle {
     /// Publishes the other nodes' listener addresses. Only the gossip thread calls this.
     pub fn set_addresses(&self, addresses: Vec<NodeAddresses>) {
         self.addresses.store(Arc::new(addresses));
+    }
+
+    /// Wakes the thread that reads the other nodes' reports.
+    pub fn on_news(&self) {
+        // A full channel wakes it anyway.
+        let _ = self.news.0.try_send(());
+    }
+
+    pub fn news(&self) -> &Receiver<()> {
+        &self.news.1
     }
 
     /// Asks the cluster thread to move a group to another leader. Returns false if the queue is

@@ -16,7 +16,7 @@ use crate::election::group_state::GroupState;
 use crate::journal::io::transfer;
 use crate::journal::io::writer::{FaultReport, QueuedRecord, WriteTicket, WriteWait};
 use crate::journal::outbox::BatchError;
-use crate::journal::record::Record;
+use crate::journal::record::{Record, RecordKind};
 use crate::ledger::io::driver::LedgerDriver;
 use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::commit::{Copied, Entry};
@@ -93,7 +93,7 @@ pub async fn record(core: &Rc<Core>, entry: Entry<'_>) -> Result<Copied, Refusal
     Ok(Copied { waited, unanswered_since: core.journal.outboxes.borrow().unanswered_since() })
 }
 
-/// Applies another node's records. Returns the last record's write, which completes after all
+/// Applies another node's records. Returns the last request's write, which completes after all
 /// others.
 pub async fn on_copies(core: &Core, bytes: &[u8]) -> Result<PendingWrite, Refusal> {
     let (config, mut written) = (core.config(), PendingWrite::default());
@@ -104,7 +104,11 @@ pub async fn on_copies(core: &Core, bytes: &[u8]) -> Result<PendingWrite, Refusa
         let Some((shared, read)) = next else { return Ok(written) };
         let kept = batch.take_in(read, &mut *core.lock(&shared.ledger).await, core.moment())?;
         if let Some((record, seat)) = kept {
-            written = append(core, &record, None, &seat, WriteWait::WhileFast);
+            match record.content.kind {
+                // The leader does not wait for its own record of an answer either.
+                RecordKind::Answered => _ = append(core, &record, None, &seat, WriteWait::None),
+                _ => written = append(core, &record, None, &seat, WriteWait::WhileFast),
+            }
         }
     }
 }

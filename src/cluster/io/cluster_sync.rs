@@ -13,7 +13,7 @@ use crate::cluster::group_status::{GroupKey, GroupLeader, GroupStatus, SeatStatu
 use crate::cluster::io::lead_transfers::LeadTransfers;
 use crate::cluster::io::mirror_watch::MirrorWatch;
 use crate::cluster::leadership::LedGroup;
-use crate::cluster::member::{ClusterMember, MemberEffect};
+use crate::cluster::member::{ClusterMember, MemberEffect, Successor};
 use crate::cluster::node::Node;
 use crate::election::agenda::{Agenda, Duty};
 use crate::election::group_state::{GroupMap, GroupRegistry, GroupState};
@@ -73,14 +73,15 @@ pub struct SyncedGroups {
     agenda: Agenda<Arc<GroupState>>,
     /// The nodes that accept transfers. A change of these may concern any group.
     peers: Vec<Node>,
+    successors: Vec<Successor>,
     next_lost_check: Millis,
 }
 
 impl Default for SyncedGroups {
     fn default() -> SyncedGroups {
-        let (all, peers, next_lost_check) = Default::default();
+        let (all, peers, successors, next_lost_check) = Default::default();
         let agenda = Agenda::new(Duty::Gossip, Arc::default());
-        SyncedGroups { all, agenda, peers, next_lost_check }
+        SyncedGroups { all, agenda, peers, successors, next_lost_check }
     }
 }
 
@@ -304,7 +305,13 @@ impl ClusterSync {
     }
 
     /// Updates where each group led by this node sends copies of its requests.
-    pub fn update_next_leaders(&self, member: &ClusterMember) {
+    pub fn update_next_leaders(&mut self, member: &ClusterMember) {
+        // A group gets its first one when this node takes the lead.
+        if std::mem::replace(&mut self.synced.successors, member.successors())
+            == self.synced.successors
+        {
+            return;
+        }
         let groups = self.groups.all();
         for group in member.led_groups().filter_map(|led| groups.get(led.group)) {
             group.set_next_leader(member.next_leader(&group.name));
