@@ -242,6 +242,7 @@ pub fn start_with(
         repair_settings: ArcSwap::from_pointee(config.repair_settings()),
         listener: admin_address.map(|it| Listener::new(it, admin_access)),
         incidents: Default::default(),
+        seats: Default::default(),
         cluster: cluster_handle.clone(),
         peers: ArcSwap::default(),
         clock,

@@ -9,11 +9,14 @@ use std::time::Duration;
 
 use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 
+use crate::admin::seat_cache::Extent;
 use crate::admin::snapshot;
 use crate::admin::state::{AdminState, without_default_group};
 use crate::diagnosis::snapshot::Snapshot;
 use crate::diagnosis::words::describe_group;
 use crate::diagnosis::{all, node};
+use crate::election::agenda::Duty;
+use crate::election::source::GroupName;
 use crate::incidents::finding::Finding;
 use crate::incidents::kind::{Kind, Severity};
 use crate::incidents::tracker::Tracker;
@@ -33,9 +36,9 @@ impl IncidentThread {
         let (stop, stopped) = bounded(0);
         let thread = thread::Builder::new().name("incidents".into()).spawn(move || {
             while stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
-                drop(state.look());
+                drop(state.look(Extent::Changed));
             }
-            for seat in state.look().1.seats.iter().filter(|it| it.is_pinned) {
+            for seat in state.look(Extent::All).1.seats.iter().filter(|it| it.is_pinned) {
                 let group = describe_group(&seat.name);
                 state.log.warn(&format!("the pin in {group} ends with this process"));
             }
@@ -58,17 +61,22 @@ impl AdminState {
     }
 
     pub fn unready_reasons(&self) -> Vec<Finding> {
-        all::unready_reasons(&snapshot::of(self))
+        all::unready_reasons(&snapshot::of(self, Extent::Changed))
     }
 
     /// Looks at the node, and logs what is new. Returns the tracker, and what it has seen.
-    pub(super) fn look(&self) -> (MutexGuard<'_, Tracker>, Snapshot) {
+    pub(super) fn look(&self, extent: Extent) -> (MutexGuard<'_, Tracker>, Snapshot) {
         // Locked before the look, so that an older look can't follow a newer one. A panic ends the
         // process, so nobody finds the lock poisoned.
         let mut tracker = self.incidents.lock().unwrap_or_else(PoisonError::into_inner);
-        let snapshot = snapshot::of(self);
+        let snapshot = snapshot::of(self, extent);
         tracker.hand_over(|group| snapshot.seat_named(group).is_some_and(|it| !it.is_led()));
         let mut findings = all::findings(&snapshot);
+        // A finding may end without a ring.
+        let (groups, named) =
+            (self.groups.all(), findings.iter().filter_map(|it| it.key.group.as_ref()));
+        let named = named.filter_map(|it| groups.get(&GroupName::of_labels(it)));
+        named.for_each(|it| it.bell.ring_for(Duty::Status));
         if snapshot.has_only_default_group() {
             findings.iter_mut().for_each(|it| it.text = without_default_group(&it.text));
         }

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 
 use crate::admin::overview::Overview;
 use crate::admin::reloads::ReloadStatus;
+use crate::admin::seat_cache::Extent;
 use crate::admin::state::{AdminState, lossy_text};
 use crate::base::time::{Millis, UnixMillis};
 use crate::diagnosis::snapshot::{Core, Queue, Seat, Snapshot, Source};
@@ -36,7 +37,7 @@ use crate::wire::exposition::{Exposition, Family};
 
 /// Renders all metrics in the Prometheus text format.
 pub fn exposition(state: &AdminState) -> String {
-    let (mut out, overview) = (Exposition::default(), Overview::of(state));
+    let (mut out, overview) = (Exposition::default(), Overview::of(state, Extent::All));
     let Overview { snapshot, open, hold, .. } = &overview;
     let version = [
         ("version", env!("CARGO_PKG_VERSION").into()),
@@ -197,7 +198,7 @@ fn cores(cores: &[Core], out: &mut Exposition) {
 fn groups(Snapshot { seats, time, .. }: &Snapshot, out: &mut Exposition) {
     let mut each = |name, help, value: &dyn Fn(&Seat) -> Option<f64>| {
         let mut family = out.family(name, Gauge, help);
-        for seat in seats {
+        for seat in seats.iter() {
             value(seat).into_iter().for_each(|value| family.sample(&labels(seat, &[]), value));
         }
     };

@@ -31,6 +31,7 @@ pub mod reloads;
 mod repair_offer;
 pub mod report;
 pub mod reporter;
+pub mod seat_cache;
 pub mod snapshot;
 pub mod state;
 pub mod status;
@@ -72,6 +73,7 @@ use crate::wire::http::storage_path::Purpose;
 
 use actions::{Action, ReloadConfig};
 use overview::Overview;
+use seat_cache::Extent;
 use state::AdminState;
 use status_page::VARY;
 use stream::AdminStream;
@@ -515,7 +517,7 @@ fn answer_page(request: &AdminRequest, server: &AdminServer, state: &AdminState)
 
 /// Renders `/-/ready`. A ready node lists its remaining faults below the fixed first line.
 fn ready_page(state: &AdminState) -> Page {
-    let Overview { snapshot, open, .. } = Overview::of(state);
+    let Overview { snapshot, open, .. } = Overview::of(state, Extent::Changed);
     let reasons = unready_reasons(&snapshot);
     if !reasons.is_empty() {
         return health_page(&reasons, "");

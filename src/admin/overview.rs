@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::admin::peers::{ITEMS_MAX, Peers};
 use crate::admin::reloads::ReloadStatus;
 use crate::admin::report::{Note, Report, ReportedFault};
+use crate::admin::seat_cache::Extent;
 use crate::admin::state::AdminState;
 use crate::admin::{document, health, snapshot};
 use crate::cluster::node::NodeAddresses;
@@ -43,8 +44,8 @@ pub struct Overview {
 
 impl Overview {
     /// Looks at the node, and logs what is new.
-    pub fn of(state: &AdminState) -> Overview {
-        let ((tracker, snapshot), context) = (state.look(), &state.ledgers.context);
+    pub fn of(state: &AdminState, extent: Extent) -> Overview {
+        let ((tracker, snapshot), context) = (state.look(extent), &state.ledgers.context);
         let show = |it| ShownIncident::of(it, snapshot.time.unix_now, snapshot.time.format);
         Overview {
             open: tracker.open().into_iter().map(show).collect(),

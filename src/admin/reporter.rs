@@ -5,14 +5,14 @@
 use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
-use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded, select};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::admin::overview::Overview;
 use crate::admin::peers::{ITEMS_MAX, Peers, REPORT_EVERY, split_report};
+use crate::admin::seat_cache::Extent;
 use crate::admin::state::AdminState;
 use crate::base::text::shortened;
 use crate::base::time::{Millis, UnixMillis};
@@ -23,7 +23,6 @@ use crate::incidents::loss_list::Loss;
 use crate::sender::destinations::First;
 use crate::sender::facts::Fact;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A request that has been queued for no longer than this is no backlog.
 const QUEUED_BRIEFLY: Millis = Millis(1_000);
 /// A piece's texts are shortened to each of these lengths in turn, until it fits into a datagram.
@@ -101,11 +100,16 @@ impl Reporter {
     fn run(mut self, nudges: &Receiver<()>) {
         let mut due = Millis(0);
         loop {
-            let (woken, now) = (nudges.recv_timeout(POLL_INTERVAL), self.state.clock.now());
+            let woken = select! {
+                recv(nudges) -> nudge => nudge.map_err(RecvTimeoutError::from),
+                recv(self.cluster.news()) -> _ => Err(RecvTimeoutError::Timeout),
+                default(due.since(self.state.clock.now()).into()) => Err(RecvTimeoutError::Timeout),
+            };
+            let now = self.state.clock.now();
             let has_joined = self.receive_peer_reports(now);
             if now >= due || has_joined || woken != Err(RecvTimeoutError::Timeout) {
                 due = now.after(REPORT_EVERY);
-                let overview = Overview::of(&self.state);
+                let overview = Overview::of(&self.state, Extent::Changed);
                 self.report(&overview, has_joined);
                 self.cluster.set_delivering(is_delivering(&overview.snapshot));
             }

@@ -1,10 +1,12 @@
 //! Reads the node's shared state into a [`Snapshot`].
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use crate::admin::repair_offer;
+use crate::admin::seat_cache::Extent;
 use crate::admin::state::{AdminState, lossy_text};
 use crate::base::limits::SCRAPE_INTERVAL_MAX;
 use crate::base::time::{Millis, Nanos};
@@ -14,14 +16,15 @@ use crate::diagnosis::snapshot::{
     WaitingSender,
 };
 use crate::election::clock_offset::ClockBasis;
-use crate::election::group_state::{GroupState, Naming};
+use crate::election::group_state::{GroupMap, GroupState, Naming};
 use crate::election::group_view::{NodeRole, PinState};
 use crate::election::replica_notes::Difference;
 use crate::election::source::{GroupName, Payload, SourceName, Weight};
 use crate::election::source_state::SourceState;
 use crate::incidents::kind::Kind;
 use crate::incidents::loss_list::Loss;
-use crate::ledger::io::context::Moment;
+use crate::ledger::io::context::{LedgerContext, Moment};
+use crate::ledger::io::history::HandoverRecord;
 use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::core::CoreHandle;
 use crate::runtime::log::local_time;
@@ -29,9 +32,13 @@ use crate::runtime::metrics::AnswerClass;
 use crate::upstream::endpoint::{Endpoint, LastError};
 use crate::wire::http::rewrite::EndpointPath;
 
-pub fn of(state: &AdminState) -> Snapshot {
+pub fn of(state: &AdminState, extent: Extent) -> Snapshot {
+    // Locked before the clock is read, so that an older look can't follow a newer one.
+    let mut cache = state.seats.lock().unwrap_or_else(PoisonError::into_inner);
     let at = Moment { now: state.clock.now(), unix_now: state.clock.unix_now() };
     let (upstreams, context) = (state.upstreams.load(), &state.ledgers.context);
+    let seats = cache.read(&SeatReader::new(&state.ledgers, &upstreams.endpoints, at.now), extent);
+    drop(cache);
     let of_cores = |kind: Kind, last_error: fn(&CoreHandle) -> &LastError| {
         Some((kind, state.cores.iter().filter_map(|core| last_error(core).last()).max()?))
     };
@@ -64,26 +71,73 @@ pub fn of(state: &AdminState) -> Snapshot {
         storages: upstreams.endpoints.iter().map(|it| storage(state, it, at.now)).collect(),
         queues: queues.collect(),
         losses: context.losses.all().into_iter().map(|it| listed(state, it)).collect(),
-        ..of_groups(&state.ledgers, &upstreams.endpoints, at)
+        ..of_seats(seats, context, at)
     }
 }
 
 /// Reads the groups alone, and leaves the rest of the snapshot empty.
 pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Moment) -> Snapshot {
-    let (context, now) = (&ledgers.context, at.now);
-    let (settings, groups) = (context.settings.load(), context.groups.all());
-    let records = context.history.all();
-    let last_handovers: HashMap<_, _> = records.iter().map(|it| (&it.group, it)).collect();
-    let unreached = BTreeSet::from_iter(groups.values().filter_map(|it| it.unreached_leader(now)));
-    let parents = BTreeSet::from_iter(groups.values().filter_map(|it| it.parent_group.as_ref()));
-    let seat = |seat: &Arc<GroupState>| {
+    of_seats(Arc::new(SeatReader::new(ledgers, endpoints, at.now).all()), &ledgers.context, at)
+}
+
+fn of_seats(seats: Arc<Vec<Seat>>, context: &LedgerContext, at: Moment) -> Snapshot {
+    let (settings, now) = (context.settings.load(), at.now);
+    // After a start, the groups of the last process get time to return.
+    let lost = context.groups.lost_groups().into_iter();
+    let lost = lost.filter(|_| now >= settings.expiry.longest());
+    let retirements = context.losses.retirements().into_iter();
+    Snapshot {
+        retirements: retirements.map(|(it, at)| (GroupName::of_labels(&it), at)).collect(),
+        time: Time { now, unix_now: at.unix_now, format: local_time },
+        seats,
+        lost_groups: lost.collect(),
+        gap_wait: settings.gap_wait,
+        failback_delay: settings.failback_delay,
+        ..Snapshot::default()
+    }
+}
+
+/// Reads seats, with what they need to know of the others.
+pub struct SeatReader<'r> {
+    pub groups: Arc<GroupMap>,
+    pub now: Millis,
+    /// The leaders that some group's requests can't reach, in order.
+    pub unreached: Vec<SocketAddr>,
+    ledgers: &'r LedgerRegistry,
+    endpoints: &'r [Arc<Endpoint>],
+    last_handovers: HashMap<GroupName, HandoverRecord>,
+    /// The groups that have further seats.
+    parents: BTreeSet<GroupName>,
+}
+
+impl<'r> SeatReader<'r> {
+    pub fn new(ledgers: &'r LedgerRegistry, endpoints: &'r [Arc<Endpoint>], now: Millis) -> Self {
+        let (groups, records) =
+            (ledgers.context.groups.all().clone(), ledgers.context.history.all());
+        let (mut unreached, mut parents) = (BTreeSet::new(), BTreeSet::new());
+        for seat in groups.values() {
+            unreached.extend(seat.unreached_leader(now));
+            parents.extend(seat.parent_group.clone());
+        }
+        let last_handovers = records.into_iter().map(|it| (it.group.clone(), it)).collect();
+        let unreached = unreached.into_iter().collect();
+        SeatReader { groups, now, unreached, ledgers, endpoints, last_handovers, parents }
+    }
+
+    pub fn all(&self) -> Vec<Seat> {
+        self.groups.values().map(|it| self.read(it)).collect()
+    }
+
+    pub fn read(&self, seat: &Arc<GroupState>) -> Seat {
+        let (SeatReader { ledgers, endpoints, now, .. }, context) = (self, &self.ledgers.context);
+        let now = *now;
         // Read the operator's request before the view. If the request is already gone, the view then
         // shows its result.
         let wish = seat.operator_request().map(|it| (it.wanted, it.since));
         let (view, first, ledger) =
             (**seat.view(), context.groups.first_seat(seat), ledgers.status(seat));
         let failover = ledger.handovers.iter().find(|it| it.seat == seat.id);
-        let last = last_handovers.get(&seat.name);
+        let last = self.last_handovers.get(&seat.name);
         let is_placed_apart = |name: &str| context.groups.is_in_other_seat(name, seat);
         // Senders that have seats of their own by now are both stored.
         let last = last.filter(|it| {
@@ -116,13 +170,13 @@ pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Mome
             silence_began: first.silence_began(),
             is_silent_with_group: (first.silence().is_some() || first.silence_began().is_some())
                 && !seat.is_taken_over(),
-            has_other_seats: parents.contains(&first.name),
+            has_other_seats: self.parents.contains(&first.name),
             roster: seat.roster(),
             flapping: seat.seat_history().flapping(now),
             replica_notes: Arc::clone(&seat.replica_notes()),
             doubts: context.values.all.lock_blocking().replicas.doubts(&seat.name, now),
             refusals: seat.refusals.reportable_reasons(now),
-            unreached_leader: unreached.iter().copied().find(|it| seat.is_leader_at(*it)),
+            unreached_leader: self.unreached.iter().copied().find(|it| seat.is_leader_at(*it)),
             failover: failover.map(|it| Failover {
                 from: it.from.clone(),
                 to: it.to.clone(),
@@ -131,19 +185,6 @@ pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Mome
             unrelated: last.map(|it| [it.from.clone(), it.to.clone()]),
             ledger,
         }
-    };
-    // After a start, the groups of the last process get time to return.
-    let lost = context.groups.lost_groups().into_iter();
-    let lost = lost.filter(|_| now >= settings.expiry.longest());
-    let retirements = context.losses.retirements().into_iter();
-    Snapshot {
-        retirements: retirements.map(|(it, at)| (GroupName::of_labels(&it), at)).collect(),
-        time: Time { now, unix_now: at.unix_now, format: local_time },
-        seats: groups.values().map(seat).collect(),
-        lost_groups: lost.collect(),
-        gap_wait: settings.gap_wait,
-        failback_delay: settings.failback_delay,
-        ..Snapshot::default()
     }
 }
 

@@ -11,6 +11,7 @@ use arc_swap::ArcSwap;
 use crate::admin::listener::Listener;
 use crate::admin::peers::Peers;
 use crate::admin::reloads::ReloadStatus;
+use crate::admin::seat_cache::SeatCache;
 use crate::base::text::is_hidden;
 use crate::base::time::UnixMillis;
 use crate::cluster::cluster_handle::ClusterHandle;
@@ -50,6 +51,7 @@ pub struct AdminState {
     pub listener: Option<Listener>,
     /// No core or sender takes this lock.
     pub incidents: Mutex<Tracker>,
+    pub seats: Mutex<SeatCache>,
     /// `None` without a cluster.
     pub cluster: Option<Arc<ClusterHandle>>,
     /// The status reports of the other nodes.

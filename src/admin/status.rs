@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::admin::excerpt::{Excerpt, GroupOutline};
 use crate::admin::overview::Overview;
+use crate::admin::seat_cache::Extent;
 use crate::admin::state::{AdminState, json_line, json_text, lossy_text, without_default_group};
 use crate::admin::summary::Summary;
 use crate::admin::{completeness, document, health, losses, marks, repair_offer};
@@ -34,7 +35,9 @@ pub fn page(target: &[u8], state: &AdminState) -> Page {
             return Page { status: PageStatus::BadRequest, ..page };
         }
     };
-    let status = status(&Overview::of(state), &excerpt, |loss| repair_offer::of(state, loss));
+    let extent = if excerpt.is_whole() { Extent::All } else { Extent::Changed };
+    let status =
+        status(&Overview::of(state, extent), &excerpt, |loss| repair_offer::of(state, loss));
     // An excerpt is polled, and indentation would nearly double its size.
     let text = if excerpt.is_whole() { json_text(&status) } else { json_line(&status) };
     Page::ok("application/json", text)
@@ -406,9 +409,9 @@ mod tests {
         };
         let reason = |name: &str, now, change: &dyn Fn(&mut Seat)| {
             let at = Moment { now: Millis(now), unix_now: UnixMillis(0) };
-            let mut snapshot =
+            let snapshot =
                 Snapshot { failback_delay: None, ..snapshot::of_groups(&ledgers, &[], at) };
-            let mut seat = snapshot.seats.remove(0);
+            let mut seat = snapshot.seats[0].clone();
             change(&mut seat);
             let source = seat.sources.iter().find(|it| *it.name == *name).expect("it is attached");
             why_not_promoted(source, &seat, &snapshot).unwrap_or_default()

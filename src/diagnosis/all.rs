@@ -19,7 +19,7 @@ pub fn findings(snapshot: &Snapshot) -> Vec<Finding> {
     all.extend(cluster::missing_nodes(snapshot));
     all.extend(refusals::of_node(snapshot));
     all.extend(senders::faults(snapshot));
-    for seat in &snapshot.seats {
+    for seat in snapshot.seats.iter() {
         let own = of_seat(seat, snapshot).into_iter();
         let own = own.map(|it| memory::with_largest_group(it, seat, snapshot));
         all.extend(own.map(|it| it.in_group(Some(seat.name.labels()))));

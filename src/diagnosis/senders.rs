@@ -18,7 +18,7 @@ pub fn faults(snapshot: &Snapshot) -> Vec<Finding> {
     let Snapshot { seats, lost_groups, time, .. } = snapshot;
     let lost = lost_groups.iter().filter_map(|it| lost_group(it, *time));
     let (mut all, mut silent) = (Vec::from_iter(lost), Vec::new());
-    for seat in seats {
+    for seat in seats.iter() {
         let mut own = Vec::new();
         // A former leader's lists last until its next tick.
         if seat.is_confirmed && seat.is_led() {

@@ -119,18 +119,18 @@ fn healthy(now: u64) -> Snapshot {
         time: Time { now: second(now), unix_now: unix(now), ..Time::default() },
         reach: Some(Reach { admin: "10.0.0.1:1".into(), login: String::new() }),
         storages: vec![storage],
-        seats: vec![seat],
+        seats: vec![seat].into(),
         ..Snapshot::default()
     }
 }
 
 impl Snapshot {
     fn seat(&mut self) -> &mut Seat {
-        &mut self.seats[0]
+        &mut Arc::make_mut(&mut self.seats)[0]
     }
 
     fn ledger(&mut self) -> &mut LedgerStatus {
-        Arc::make_mut(&mut self.seats[0].ledger)
+        Arc::make_mut(&mut self.seat().ledger)
     }
 
     fn error(&self, message: &str) -> LastError {
@@ -165,7 +165,7 @@ impl Snapshot {
             LossCause::Rejected => storage.last_rejection = Some(error),
             _ => storage.last_error = Some(error),
         }
-        for seat in &self.seats {
+        for seat in self.seats.iter() {
             let loss = Loss::new(cause, message.into(), unix(at));
             let loss = Loss { group: Some(seat.name.labels()), endpoint: Some("s".into()), ..loss };
             self.losses.push(ListedLoss { loss, is_of_agents: false, is_of_first_shard: false });
@@ -180,12 +180,14 @@ impl Snapshot {
 
     fn multiply_groups(&mut self, count: usize) {
         let name = |number| GroupName::of_labels(&(String::new(), format!("g{number:03}")));
-        self.seats =
-            (0..count).map(|it| Seat { name: name(it), ..self.seats[0].clone() }).collect();
+        self.seats = Arc::new(
+            (0..count).map(|it| Seat { name: name(it), ..self.seats[0].clone() }).collect(),
+        );
     }
 
     fn refuse(&mut self, source: usize, refusal: Refusal) {
-        self.seats[0].sources[source].refusals.push((refusal, self.time.now));
+        let now = self.time.now;
+        self.seat().sources[source].refusals.push((refusal, now));
     }
 
     fn hold_back(&mut self, hindrance: Hindrance) {
@@ -431,10 +433,10 @@ const SITUATIONS: &[Situation] = &[
         it.ledger().silent_seats.push(shard);
     }, "all replicas of the first shard in group 'g' are silent", &["no replica of the first shard in group 'g' has sent its targets since 490"]),
     ("a group is forgotten", |it| {
-        it.lost_groups.push(LostGroup { name: it.seats.remove(0).name, replicas: vec!["a".into(), "b".into()], since: unix(0) });
+        it.lost_groups.push(LostGroup { name: Arc::make_mut(&mut it.seats).remove(0).name, replicas: vec!["a".into(), "b".into()], since: unix(0) });
     }, "all replicas in group 'g' are silent", &["It had replicas 'a' and 'b'"]),
     ("a group was forgotten a day ago", |it| {
-        it.lost_groups.push(LostGroup { name: it.seats.remove(0).name, replicas: Vec::new(), since: unix(0) });
+        it.lost_groups.push(LostGroup { name: Arc::make_mut(&mut it.seats).remove(0).name, replicas: Vec::new(), since: unix(0) });
         it.time.unix_now = unix(0).after(STANDBY_REMEMBERED);
     }, WELL, &[]),
     ("failovers by weight", |it| it.flap(&["a", "b"], Cause::Weight), FLAPS, &["between replicas 'a' and 'b'", "same weight"]),
@@ -653,7 +655,7 @@ fn what_only_a_leader_finds_is_not_resolved_when_the_lead_moves() {
     let mut shard = healthy(NOW);
     shard.lose_standby(NOW - 60);
     let (name, parent) = (GroupName::default(), Some(snapshot.seat().name.clone()));
-    snapshot.seats.push(Seat { name, parent, ..shard.seats.remove(0) });
+    Arc::make_mut(&mut snapshot.seats).push(Seat { name, parent, ..shard.seat().clone() });
     look(&mut tracker, &snapshot);
     assert_eq!(tracker.open().len(), 2);
     tracker.hand_over(|group| group.1 == "g");
@@ -749,7 +751,8 @@ fn a_node_is_unready_for_a_stuck_core_or_for_all_its_groups_but_not_for_one() {
     assert_eq!(reasons(|it| it.stall(second(5))), [Kind::CoreStuck]);
     assert_eq!(reasons(|it| it.seat().role = NodeRole::LeaderGone), [Kind::NoLeader]);
     let one_of_two = |it: &mut Snapshot| {
-        it.seats.push(Seat { role: NodeRole::LeaderGone, ..it.seats[0].clone() })
+        let other = Seat { role: NodeRole::LeaderGone, ..it.seat().clone() };
+        Arc::make_mut(&mut it.seats).push(other)
     };
     assert_eq!(reasons(one_of_two), []);
 }

@@ -41,7 +41,7 @@ pub struct Snapshot {
     pub storages: Vec<Storage>,
     pub queues: Vec<Queue>,
     /// In the order of their names.
-    pub seats: Vec<Seat>,
+    pub seats: Arc<Vec<Seat>>,
     /// The groups that were forgotten because none of their sources pushes any more.
     pub lost_groups: Vec<LostGroup>,
     /// The groups that an operator has retired, and when. An open connection keeps one in `seats`.

@@ -46,6 +46,7 @@ pub enum Duty {
     Election,
     Ledger,
     Gossip,
+    Status,
 }
 
 /// Asks for a visit to one group. Its seats and their sources share it.
@@ -54,7 +55,7 @@ pub struct Bell {
     /// The group's first seat.
     pub group: GroupId,
     /// One for each [`Duty`].
-    wires: [Wire; 3],
+    wires: [Wire; 4],
 }
 
 /// The connection from a bell to one agenda.
@@ -137,9 +138,10 @@ impl<T> Agenda<T> {
         self.inbox.alarm.last_tick()
     }
 
-    /// Returns the earliest time that a visit has asked for.
-    pub fn next_due(&self) -> Millis {
-        self.deadlines.first().map_or(Millis::NEVER, |it| it.0)
+    /// Returns the groups whose visits have asked for a time up to this one.
+    pub fn due_until(&self, until: Millis) -> impl Iterator<Item = &T> {
+        let due = self.deadlines.iter().take_while(move |it| it.0 <= until);
+        due.filter_map(|it| Some(&self.entries.get(&it.1)?.state))
     }
 
     /// Returns the groups that are next in turn, and moves the turn on. So many calls return each group.
@@ -172,7 +174,7 @@ impl<T> Agenda<T> {
             }
         }
         self.inbox.alarm.on_tick(now);
-        self.inbox.alarm.set(self.next_due());
+        self.inbox.alarm.set(self.deadlines.first().map_or(Millis::NEVER, |it| it.0));
     }
 }
 
@@ -301,10 +303,9 @@ mod tests {
         let alarm = agenda.inbox.alarm.clone();
         alarm.reset(Millis::NEVER);
         round(&mut agenda, 0);
-        assert_eq!([1000, 900].map(|now| alarm.poll(Millis(now))), [true, false]);
-        assert_eq!(bells[2].last_round(Duty::Ledger), Millis(900), "it has had nothing to do");
+        assert_eq!(alarm.due(), Millis(1000));
         bells[2].ring();
-        assert!(alarm.poll(Millis(900)));
+        assert_eq!(alarm.due(), Millis(0));
     }
 
     #[test]

@@ -34,6 +34,8 @@ pub struct GroupMonitor {
     updated_at: Millis,
     /// The first time after the last update at which a source's state changes without an input.
     next_change: Millis,
+    /// The first of those times at which a source is lost.
+    pub next_loss: Millis,
     /// The promoted source at the previous update.
     promoted: Option<SourceId>,
     /// The epoch of the last hand-over that an update has seen.
@@ -109,7 +111,7 @@ impl GroupMonitor {
 
     /// Updates each source's history, and rebuilds the list of candidates.
     pub fn update(&mut self, group: &GroupState, settings: &ThreadSettings, now: Millis) {
-        (self.updated_at, self.next_change) = (now, Millis::NEVER);
+        (self.updated_at, self.next_change, self.next_loss) = (now, Millis::NEVER, Millis::NEVER);
         self.is_lead_certain = group.is_lead_certain(now);
         self.promoted_before_update = group.view().promoted.map(|it| it.source);
         self.candidates.clear();
@@ -161,8 +163,12 @@ impl GroupMonitor {
             };
             source.on_checked(candidate.is_live(now, &settings.expiry), now);
             let lost_after = pauses.lost_after(&presence, &settings.expiry);
+            let lost_at =
+                lost_after.map(|it| presence.last_heard.max(presence.last_answered).after(it));
+            self.next_loss =
+                lost_at.into_iter().filter(|it| *it > now).fold(self.next_loss, Millis::min);
             let changes = [
-                lost_after.map(|it| presence.last_heard.max(presence.last_answered).after(it)),
+                lost_at,
                 source.live_since().zip(settings.failback_delay).map(|(it, delay)| it.after(delay)),
                 start.at.map(|it| it.after(self.warm_up)),
                 // One reading is taken per update, and several cores may have one.

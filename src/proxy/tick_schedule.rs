@@ -25,6 +25,15 @@ impl TickSchedule {
         TickSchedule { woken_at: now, next_tick: now.after(tick), distrusts_until: Millis(0) }
     }
 
+    pub fn next_tick(&self) -> Millis {
+        self.next_tick
+    }
+
+    /// Records that the timer thread has had no work until then, so its sleep was no stall.
+    pub fn on_rested(&mut self, until: Millis) {
+        self.woken_at = self.woken_at.max(until);
+    }
+
     /// `slowest_core` is the oldest of the cores' last turns, and `tick` is `--health-tick`.
     pub fn on_wake(&mut self, now: Millis, slowest_core: Option<Millis>, tick: Millis) -> Turn {
         let woken_at = std::mem::replace(&mut self.woken_at, now);

@@ -1,5 +1,6 @@
-//! The timer thread. Every 100 ms it wakes the cores whose [alarm](crate::runtime::alarm) is due, and
-//! has the election check the groups that are [due](crate::election::agenda).
+//! The timer thread. On each 100 ms tick it wakes the cores whose [alarm](crate::runtime::alarm) is due,
+//! and has the election check the groups that are [due](crate::election::agenda). It sleeps through the
+//! ticks at which nothing is.
 //!
 //! A health tick checks the groups that have changed since the last one, and those that lack
 //! something. Time alone changes little in the others, so a fleet's take turns.
@@ -7,9 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
-
-use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::base::limits::{
     SENDER_BACKLOG_MAX, STALL_THRESHOLD, TICK_100MS, UNCONNECTED_STANDBY_TTL,
@@ -30,6 +30,7 @@ use crate::proxy::disproofs::withdraw_disproved;
 use crate::proxy::group_monitor::{GroupMonitor, MovedSources};
 use crate::proxy::silence_watch;
 use crate::proxy::tick_schedule::{TickSchedule, Turn};
+use crate::runtime::alarm::Alarm;
 use crate::runtime::clock::Clock;
 use crate::runtime::log::Log;
 use crate::runtime::metrics::{Counter, Counters};
@@ -39,6 +40,9 @@ use crate::runtime::process::return_free_memory;
 const CHECKED_ONCE_IN: usize = 15;
 /// For this long before a source can be lost, all cores show on each tick that they read their requests.
 const CORES_WATCHED_FOR: Millis = Millis(STALL_THRESHOLD.0 + 3 * TICK_100MS.0);
+
+/// The longest sleep, after which new settings apply.
+const SLEEP_MAX: Millis = Millis(1_000);
 
 /// The timer thread's state. The thread wakes the cores and runs the election for every group.
 pub struct Ticker {
@@ -68,19 +72,19 @@ pub struct Monitors {
 /// A group's seats are checked together, because their sources move between them.
 type MonitoredSeat = (Arc<GroupState>, GroupMonitor);
 
-impl Default for Monitors {
-    fn default() -> Monitors {
-        let (groups, settings, unsettled) = Default::default();
-        Monitors {
-            groups,
-            settings,
-            agenda: Agenda::new(Duty::Election, Arc::default()),
-            unsettled,
-        }
-    }
-}
-
 impl Monitors {
+    pub fn new(registry: &GroupRegistry) -> Monitors {
+        let (groups, settings, unsettled) = Default::default();
+        let agenda = Agenda::new(Duty::Election, registry.alarm.clone());
+        Monitors { groups, settings, agenda, unsettled }
+    }
+
+    /// Returns from when on all cores must take each tick, as far as the next sleep may last.
+    fn cores_watched_from(&self, now: Millis) -> Millis {
+        let soon = self.agenda.due_until(now.after(SLEEP_MAX).after(CORES_WATCHED_FOR)).flatten();
+        soon.map(|it| it.1.next_loss.since(CORES_WATCHED_FOR)).min().unwrap_or(Millis::NEVER)
+    }
+
     /// Adds the monitors of new seats, and drops those of forgotten ones.
     fn follow(&mut self, groups: &Arc<GroupMap>) {
         if Arc::ptr_eq(&self.groups, groups) {
@@ -105,14 +109,16 @@ impl Monitors {
 
 /// A handle to stop the running timer thread.
 pub struct TickerThread {
-    stop: Sender<()>,
+    is_stopped: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
 
 impl TickerThread {
     /// Stops the thread. The cores rely on its wake-ups, so they must have exited first.
     pub fn stop(self) {
-        drop(self.stop);
+        // Relaxed: the flag guards no other data, and the thread is unparked after it is set.
+        self.is_stopped.store(true, Ordering::Relaxed);
+        self.thread.thread().unpark();
         // The thread does not panic, and if it did, nothing would be left to clean up.
         let _ = self.thread.join();
     }
@@ -120,32 +126,63 @@ impl TickerThread {
 
 impl Ticker {
     pub fn start(self) -> io::Result<TickerThread> {
-        let (stop, stopped) = bounded(1);
-        let thread =
-            thread::Builder::new().name("control".into()).spawn(move || self.run(&stopped))?;
-        Ok(TickerThread { stop, thread })
+        let is_stopped = Arc::<AtomicBool>::default();
+        let own = is_stopped.clone();
+        let thread = thread::Builder::new().name("control".into()).spawn(move || self.run(&own))?;
+        Ok(TickerThread { is_stopped, thread })
     }
 
-    fn run(mut self, stopped: &Receiver<()>) {
-        let (mut monitors, mut ledgers) = (Monitors::default(), self.ledgers.all());
+    fn alarms(&self) -> impl Iterator<Item = &Arc<Alarm>> {
+        self.cores.iter().map(|it| &it.alarm).chain([&self.groups.alarm])
+    }
+
+    /// Sleeps for a tick, and on until an alarm is due.
+    fn sleep(&self, is_stopped: &AtomicBool) {
+        let tick = TICK_100MS.min(self.settings.tick);
+        let first_due = || self.alarms().map(|it| it.due()).min().unwrap_or_default();
+        let mut earliest = self.clock.now().after(tick);
+        loop {
+            // An alarm that is set for the next tick unparks nobody.
+            let until = first_due().max(earliest);
+            let unparked_for = if until > earliest { until } else { Millis(0) };
+            self.alarms().for_each(|it| it.on_timer_sleeps(unparked_for));
+            let (until, now) = (until.min(first_due().max(earliest)), self.clock.now());
+            if now >= until || is_stopped.load(Ordering::Relaxed) {
+                return self.alarms().for_each(|it| it.on_timer_sleeps(Millis(0)));
+            }
+            thread::park_timeout(until.since(now).into());
+            // The request that has ended the sleep gets the time to finish, so that one tick serves it.
+            if self.clock.now() < until {
+                earliest = earliest.max(until.min(self.clock.now().after(Millis(tick.0 / 2))));
+            }
+        }
+    }
+
+    fn run(mut self, is_stopped: &AtomicBool) {
+        let (mut monitors, mut ledgers) = (Monitors::new(&self.groups), self.ledgers.all());
         let mut schedule = TickSchedule::new(self.clock.now(), self.settings.tick);
-        while let Err(RecvTimeoutError::Timeout) =
-            stopped.recv_timeout(TICK_100MS.min(self.settings.tick).into())
-        {
+        self.alarms().for_each(|it| it.watch(self.clock));
+        loop {
+            self.sleep(is_stopped);
+            if is_stopped.load(Ordering::Relaxed) {
+                break;
+            }
             let now = self.clock.now();
             self.settings = self.shared_settings.load_full();
+            schedule.on_rested(self.groups.alarm.last_tick());
             let cores = self.cores.iter().map(|it| it.alarm.last_tick());
             let Turn { may_elect, is_tick } =
                 schedule.on_wake(now, cores.min(), self.settings.tick);
             self.tick_100ms(&mut monitors, now, may_elect, is_tick);
             // A new ledger has no agenda yet that could set an alarm.
             let before = std::mem::replace(&mut ledgers, self.ledgers.all());
-            if !Arc::ptr_eq(&before, &ledgers)
-                || monitors.agenda.next_due() <= now.after(CORES_WATCHED_FOR)
-            {
-                self.cores.iter().for_each(|core| core.alarm.set_next());
+            let watched_from = monitors.cores_watched_from(now);
+            let wakes_all = !Arc::ptr_eq(&before, &ledgers) || watched_from <= now;
+            for core in self.cores.iter().filter(|it| wakes_all || it.alarm.due() <= now) {
+                core.alarm.set_next();
+                core.wake();
             }
-            self.cores.iter().filter(|core| core.alarm.poll(now)).for_each(|core| core.wake());
+            self.groups.alarm.set(schedule.next_tick().min(watched_from));
             let LedgerContext { label_table, memory, .. } = &*self.ledgers.context;
             label_table.on_tick(memory.budget().saturating_sub(memory.taken()), now);
             if is_tick {
@@ -158,15 +195,16 @@ impl Ticker {
     /// Checks the groups that are due. A health tick (`is_tick`) also marks silent
     /// sources as lost, and forgets old ones.
     pub fn tick_100ms(&self, monitors: &mut Monitors, now: Millis, may_elect: bool, is_tick: bool) {
-        self.counters
-            .add(Counter::WindowShrunk, u64::from(self.ledgers.context.memory.is_nearly_full()));
+        let last_round = monitors.agenda.last_round();
+        let is_nearly_full = self.ledgers.context.memory.is_nearly_full();
+        self.counters.add(Counter::WindowShrunk, u64::from(is_nearly_full));
+        self.groups.alarm.reset(if is_nearly_full { now } else { now.after(SLEEP_MAX) });
         monitors.follow(&self.groups.all());
         let before = monitors.settings.replace(self.settings.clone());
         if before.is_some_and(|it| !Arc::ptr_eq(&it, &self.settings)) {
             monitors.groups.values().for_each(|group| group.bell.ring());
         }
         let at = Moment { now, unix_now: self.clock.unix_now() };
-        let last_round = monitors.agenda.last_round();
         let Monitors { agenda, unsettled, .. } = monitors;
         let mut others = Vec::new();
         if is_tick {
@@ -179,6 +217,10 @@ impl Ticker {
             let is_settled = |(seat, monitor): &MonitoredSeat| monitor.is_settled(seat);
             if !(is_tick && may_elect && seats.iter().all(is_settled)) {
                 unsettled.extend(seats.first().map(|(seat, _)| seat.bell.group));
+                seats
+                    .iter()
+                    .take(is_tick.into())
+                    .for_each(|(seat, _)| seat.bell.ring_for(Duty::Status));
             }
             due
         });
@@ -377,7 +419,8 @@ mod tests {
 
     #[test]
     fn in_a_fleet_each_silent_source_is_lost_on_the_first_health_tick_after_its_time() {
-        let (ticker, mut monitors) = (ticker(), Monitors::default());
+        let ticker = ticker();
+        let mut monitors = Monitors::new(&ticker.groups);
         let fleet = Vec::from_iter((0..300).map(|it| attach_source_of(&ticker, &it.to_string())));
         let mut lost_at = vec![None; fleet.len()];
         for now in (1_000..200_000).step_by(100).map(Millis) {

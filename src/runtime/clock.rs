@@ -434,16 +434,15 @@ mod tests {
             alarm.reset(NEVER);
             deadlines.sweep(Millis(now), false);
         };
-        let first_due = || (0..30).map(|it| it * 100).find(|it| alarm.poll(Millis(*it)));
         tick(0);
-        assert_eq!(first_due(), Some(CORE_SLEEP_MAX.0));
+        assert_eq!(alarm.due(), CORE_SLEEP_MAX);
         slots[0].arm(Millis(900), BusyOrIdleWait::Busy);
         slots[1].arm(Millis(500), BusyOrIdleWait::Busy);
-        assert_eq!(first_due(), Some(500));
+        assert_eq!(alarm.due(), Millis(500));
         tick(300);
-        assert_eq!(first_due(), Some(500));
+        assert_eq!(alarm.due(), Millis(500));
         tick(500);
-        assert_eq!(first_due(), Some(900));
+        assert_eq!(alarm.due(), Millis(900));
     }
 
     #[test]

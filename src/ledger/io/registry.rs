@@ -32,7 +32,7 @@ pub struct LedgerRegistry {
     all: ArcSwap<LedgerMap>,
 }
 
-pub type LedgerMap = BTreeMap<GroupId, Arc<LedgerHandle>>;
+type LedgerMap = BTreeMap<GroupId, Arc<LedgerHandle>>;
 
 /// The ledgers of one core, and when each needs its next tick.
 pub struct LedgerAgenda {
@@ -89,6 +89,7 @@ impl LedgerRegistry {
             let mut more = BTreeMap::clone(&all);
             more.insert(group.id, Arc::new(shared));
             self.all.compare_and_swap(&*all, Arc::new(more));
+            self.context.groups.alarm.set_next();
         }
     }
 

@@ -45,6 +45,16 @@ pub struct LedgerStatus {
     pub silent_seats: Vec<SilentSeat>,
 }
 
+impl LedgerStatus {
+    /// Returns whether the two differ only in what no incident is made from.
+    pub fn has_same_findings(&self, other: &LedgerStatus) -> bool {
+        (&self.largest_targets, &self.survey, &self.handovers, self.endpoint_health)
+            == (&other.largest_targets, &other.survey, &other.handovers, other.endpoint_health)
+            && (&self.flows, &self.refused, &self.silent_seats)
+                == (&other.flows, &other.refused, &other.silent_seats)
+    }
+}
+
 /// A hand-over in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandoverUnderWay {

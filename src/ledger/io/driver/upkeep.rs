@@ -480,8 +480,13 @@ impl LedgerDriver {
             largest_targets: (leads && self.room() == Room::Full)
                 .then(|| self.reports.largest_targets.names()),
         };
-        if **self.published.status.load() != status {
+        let before = self.published.status.load();
+        if **before != status {
+            let has_news = !before.has_same_findings(&status);
             self.published.status.store(Arc::new(status));
+            if has_news {
+                self.group.bell.ring_for(Duty::Status);
+            }
         }
     }
 
