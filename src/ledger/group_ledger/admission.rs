@@ -18,7 +18,7 @@ use crate::ledger::rule::LedgerRole;
 use crate::ledger::state::flow::Hindrance;
 use crate::ledger::state::held::HeldRequest;
 use crate::ledger::state::link::Link;
-use crate::ledger::state::sources::Slot;
+use crate::ledger::state::sources::{Slot, UNHEARD};
 use crate::ledger::state::table::EntryPredictor;
 use crate::wire::remote_write::samples::Sample;
 
@@ -96,10 +96,13 @@ impl GroupLedger {
         }
         let oldest = self.held.oldest_position();
         let may_be_ahead = oldest.saturating_add(self.waits().window_ms()) < position;
+        // Until a new ledger has heard all replicas, more of this one's samples would decide nothing.
+        let awaits_others =
+            self.sources.slot_of(UNHEARD).is_some_and(|it| self.sources[it].is_live);
         let may_pile_up = self.held.bytes() > PILED_BYTES_MAX
             && self.role == LedgerRole::Leads
             && !self.sources.is_promoted(source)
-            && self.sources[source].backlog.is_backlog(position)
+            && (self.sources[source].backlog.is_backlog(position) || awaits_others)
             && !self.is_failing();
         let checked =
             if may_pile_up || self.room >= Room::Short { Checked::Held } else { Checked::Ahead };
@@ -112,7 +115,8 @@ impl GroupLedger {
             let half = samples.len() / 2;
             let piles_up = may_pile_up
                 && met.own_samples > half
-                && !self.is_needed(source, position, met.overtaken_samples > half, now);
+                && (awaits_others
+                    || !self.is_needed(source, position, met.overtaken_samples > half, now));
             let refusal = self.standby_refusal(source, met, (position, may_be_ahead), now);
             return refusal.or(piles_up.then_some(Refused::Behind)).map_or(Ok(met), Err);
         }

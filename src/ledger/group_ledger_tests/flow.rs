@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ledger::state::held::Custody;
+use crate::ledger::state::sources::UNHEARD;
 
 pub fn request_of(scene: &mut Scene, source: SourceId, samples: &[Sample]) -> Option<Batch> {
     match scene.ledger.on_request(source, samples, scene.now) {
@@ -387,6 +388,24 @@ fn a_large_standbys_backlog_stays_a_round_ahead_of_the_promoted_source() {
         assert_eq!(scene.deliver(A, &thousand(request, 32)), 1000);
     }
     assert!(is_taken(&mut scene, 1, 52));
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "computes long")]
+fn a_large_standbys_backlog_does_not_pile_up_while_other_replicas_are_awaited() {
+    let mut scene = Scene::empty();
+    let (seat, sender) = (0, Default::default());
+    let ranked = |id| RankedSource { id, seat, is_live: true, defers_to_preferred: false, sender };
+    scene.ledger.set_present(UnixMillis(600_000));
+    scene.ledger.begin_without_record();
+    assert!(scene.ledger.check_first_request(&thousand(0, 16)).is_some());
+    scene.ledger.on_election(&[A, B, UNHEARD].map(ranked));
+    let mut taken = |source, second| {
+        let mut push = |it| scene.ledger.on_request(source, &thousand(it, second), Millis(0));
+        (0..150).map(&mut push).filter(|it| matches!(it, Admission::Taken { .. })).count()
+    };
+    assert_eq!([16, 32, 48].map(|second| taken(A, second)), [150; 3]);
+    assert_eq!([20, 36].map(|second| taken(B, second)), [150, 0]);
 }
 
 #[test]
