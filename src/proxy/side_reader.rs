@@ -19,8 +19,9 @@ use crate::ledger::io::body_reader::BodyReader;
 use crate::ledger::io::context::LedgerContext;
 use crate::wire::remote_write::encoding::Decoder;
 
-/// The thread frees its memory after this time without a job.
-const IDLE: Duration = Duration::from_secs(1);
+/// The thread frees its memory after this time without a job. Within a sender's batch deadline, the
+/// page faults of new buffers would cost a tenth of each body's time.
+const IDLE: Duration = Duration::from_secs(6);
 
 /// A callback that wakes the core's event loop.
 type Wake = dyn Fn() + Send + Sync;
