@@ -104,6 +104,7 @@ pub fn is_repairable(ListedLoss { loss, is_of_agents, .. }: &ListedLoss) -> bool
         && loss.cause != LossCause::Invalid
         && !is_of_agents
         && loss.dismissal.is_none()
+        && (loss.cause != LossCause::Silence || loss.from < loss.to)
 }
 
 /// Returns the problem behind a loss, if that has a finding of its own.
