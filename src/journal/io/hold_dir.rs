@@ -176,8 +176,7 @@ impl<D: Disk> HoldDir<D> {
         }));
         let records =
             Vec::from_iter(records.iter().zip(&answered).map(|((record, group), sent)| {
-                let stored =
-                    sent.as_ref().map(|it| Cow::Owned(record.stored(&it.head, &it.series)));
+                let stored = sent.as_ref().map(|it| Cow::Owned(it.stored(record)));
                 (stored.unwrap_or(Cow::Borrowed(record)), group)
             }));
         let (before, taken_max) = (results.len(), self.space.bytes_for_new_records());

@@ -32,10 +32,26 @@ pub(super) struct InFlightFile<D: Disk> {
 
 /// A request whose record is in the file, and nowhere else.
 pub(super) struct InFlight {
-    pub head: Box<[u8]>,
-    pub series: PackedSeries,
+    sequence: u64,
+    head: Box<[u8]>,
+    series: PackedSeries,
     place: Range<u64>,
     since: Millis,
+}
+
+impl InFlight {
+    /// Returns the record that stands for this request and its answer. It keeps the request's place
+    /// in the order, among those that still have their bodies.
+    pub fn stored<'s>(&'s self, answered: &Record<'_>) -> Record<'s> {
+        let content = answered.content.stored(&self.head, &self.series);
+        Record {
+            sequence: self.sequence,
+            time: answered.time,
+            source: answered.source.clone(),
+            content,
+            series: None,
+        }
+    }
 }
 
 impl<D: Disk> InFlightFile<D> {
@@ -66,7 +82,10 @@ impl<D: Disk> InFlightFile<D> {
         disk.write_all(&self.file, start, &[&front, body, &END])?;
         self.written = place.end;
         let (head, series) = (record.content.head.into(), series.clone());
-        self.requests.insert(key_of(record), InFlight { head, series, place, since: now });
+        self.requests.insert(
+            key_of(record),
+            InFlight { sequence: record.sequence, head, series, place, since: now },
+        );
         Ok(true)
     }
 
