@@ -563,7 +563,10 @@ impl LedgerDriver {
             }
             return IntakeOutcome::Taken { outgoing, is_held: !is_promoted, paced: None };
         };
-        self.placement.shared_names.entry(source.id).or_default().on_request(&reading.samples);
+        // Only the held requests come this way from another process, and their gaps may look like two phases.
+        if !matches!(pusher, SenderKind::OtherProcess) {
+            self.placement.shared_names.entry(source.id).or_default().on_request(&reading.samples);
+        }
         self.correct_clock(source, &mut reading.samples);
         self.note_scrapes(source, (request, &reading.samples), at);
         let admission = match pusher {

@@ -25,9 +25,13 @@ fn at(second: u64) -> Moment {
 
 /// Makes a request with one sample of each of these numbered series, and reads it.
 fn request_of(series: Range<usize>) -> (WriteRequest, Option<Reading>) {
+    request_at(series, 9_000)
+}
+
+fn request_at(series: Range<usize>, timestamp_ms: i64) -> (WriteRequest, Option<Reading>) {
     let mut message = v1::WriteRequestBuilder::new();
     for name in series.map(|number| format!("m{number}")) {
-        message.push(&[("__name__", &name)], &[v1::Sample { value: 1.0, timestamp_ms: 9_000 }]);
+        message.push(&[("__name__", &name)], &[v1::Sample { value: 1.0, timestamp_ms }]);
     }
     let body = snappy::encode(&message.finish()).expect("it is small");
     let request = WriteRequest::new([b"\r\n\r\n", &body[..]].concat(), 4, Protocol::V1);
@@ -65,6 +69,17 @@ fn only_a_leader_that_has_started_after_a_request_gets_it_with_its_arrival() {
         let requests = batch.into_iter().flat_map(|it| it.requests);
         assert_eq!(Vec::from_iter(requests.map(|it| it.recorded)), arrivals);
     }
+}
+
+#[test]
+fn copies_of_some_of_a_sources_requests_show_no_second_sender() {
+    let mut ledger = mirror();
+    let source = ledger.ranking.sources[0].1.clone();
+    for second in [24, 69, 84, 129, 144] {
+        let (request, reading) = request_at(0..SERIES, 1_000 * second as i64);
+        ledger.on_inherited(&source, (&Inherited::Held(request), OtherNode), reading, at(second));
+    }
+    assert!(!ledger.placement.shared_names[&source.id].has_two_senders());
 }
 
 #[test]
