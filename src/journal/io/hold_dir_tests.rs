@@ -95,6 +95,20 @@ fn an_answered_request_leaves_its_series_and_an_unanswered_one_its_body_through_
 }
 
 #[test]
+fn a_request_that_was_retried_has_the_place_of_its_last_attempt() {
+    let folder = tempfile::tempdir().expect("a new folder");
+    let mut process = Process::start(folder.path());
+    [1, 2].into_iter().for_each(|number| process.record(RecordKind::Sent, number));
+    process.opened.dir.journal_in_flight(Millis::NEVER).expect("there is room");
+    process.record(RecordKind::Sent, 1);
+    drop(process);
+    assert_eq!(
+        Process::start(folder.path()).found(),
+        [2, 1].map(|it| (RecordKind::Sent, Some(it)))
+    );
+}
+
+#[test]
 fn requests_that_always_overlap_fit_into_the_file_for_those_in_flight() {
     let folder = tempfile::tempdir().expect("a new folder");
     let mut process = Process::start(folder.path());

@@ -4,7 +4,7 @@
 //! into memory. Each file is read up to its first incomplete record. Nothing is appended to the
 //! files of an earlier process.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -127,8 +127,8 @@ struct FoundRecords {
     records: Vec<FoundRecord>,
     /// For each group and seat number, the time before which all samples have been delivered.
     tracked_since_by_group: BTreeMap<(GroupName, Option<u16>), UnixMillis>,
-    /// The sent requests seen so far, to skip their retries.
-    sent: BTreeSet<(SourceKey, u64)>,
+    /// The sent requests seen so far, each with the sequence number of its last attempt.
+    sent: BTreeMap<(SourceKey, u64), u64>,
     /// The memory used by the recovered records of sent requests and their responses.
     sent_bytes: usize,
     last_sequence: u64,
@@ -198,17 +198,30 @@ impl FoundRecords {
     }
 
     /// Takes a record of the in-flight file, after those of the journal. Returns false if the journal
-    /// has the request, or shows that the file is stale, as it may be after a power cut.
+    /// has this attempt or a later one, or shows that the file is stale, as it may be after a power cut.
     fn on_in_flight(&mut self, record: &Record<'_>, settings: &HoldDirSettings) -> bool {
         let Record { sequence, time, ref source, content, .. } = *record;
         self.last_sequence = self.last_sequence.max(sequence);
         let seat = (source.group.clone(), source.summary.seat.as_ref().map(|it| it.number));
-        let is_needed = self.tracked_since_by_group.get(&seat).is_none_or(|it| time >= *it)
-            && self.sent.insert((source.key(), content.id));
-        let inherited = to_inherited(&content, &settings.replica_labels).filter(|_| is_needed);
+        let key = (source.key(), content.id);
+        if self.tracked_since_by_group.get(&seat).is_some_and(|it| time < *it)
+            || self.sent.get(&key).is_some_and(|it| sequence <= *it)
+        {
+            return false;
+        }
+        if let Some(earlier) = self.sent.insert(key, sequence) {
+            self.records.retain(|it| it.sequence != earlier);
+        }
         let found = |inherited| FoundRecord { sequence, time, source: source.clone(), inherited };
-        self.records.extend(inherited.map(found));
-        is_needed
+        self.records.extend(to_inherited(&content, &settings.replica_labels).map(found));
+        true
+    }
+
+    /// Notes a sent request. The journal's newest record of it is read first.
+    fn is_new_request(&mut self, key: (SourceKey, u64), sequence: u64) -> bool {
+        let is_new = !self.sent.contains_key(&key);
+        self.sent.entry(key).or_insert(sequence);
+        is_new
     }
 
     fn on_record(&mut self, record: Record<'_>, settings: &HoldDirSettings) {
@@ -225,7 +238,7 @@ impl FoundRecords {
                 !is_old || seat.is_some_and(|seat| !seat.is_placed)
             }
             RecordKind::Sent | RecordKind::Stored
-                if !self.sent.insert((source.key(), content.id)) =>
+                if !self.is_new_request((source.key(), content.id), sequence) =>
             {
                 false
             }
