@@ -350,6 +350,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn identities_are_those_that_hold_directories_of_version_2_have() {
+        let (hasher, long) = (SeriesHasher::new(7), [b'x'; 100]);
+        let labels: [(&[u8], &[u8]); 3] = [(b"a", b"b"), (b"id", &long[..40]), (b"query", &long)];
+        assert_eq!(hasher.of(&labels), SeriesId(15_261_167_283_986_014_057_253_742_346_596));
+        assert_eq!(hasher.target(b"j", b"i"), TargetId(3_343_464_448_267_358_969));
+    }
+
+    #[test]
     fn each_spelling_of_the_own_machine_is_a_loopback_address() {
         let local = [
             ":9100",
