@@ -21,8 +21,8 @@ use crate::base::limits::{
     PASSWORD_DEADLINE, PASSWORDS_WAITING_MAX, PASSWORDS_WAITING_PER_ADDRESS_MAX,
 };
 use crate::base::time::Millis;
-use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::runtime::copy_on_write::CopyOnWrite;
+use crate::runtime::deadlines::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::runtime::pending_replies::PendingReplies;
 use crate::wire::http::reply::Refusal;
 

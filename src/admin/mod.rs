@@ -32,6 +32,7 @@ mod repair_offer;
 pub mod report;
 pub mod reporter;
 pub mod seat_cache;
+pub mod seat_reader;
 pub mod snapshot;
 pub mod state;
 pub mod status;

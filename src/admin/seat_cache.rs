@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::admin::snapshot::SeatReader;
+use crate::admin::seat_reader::SeatReader;
 use crate::base::time::Millis;
 use crate::diagnosis::snapshot::Seat;
 use crate::election::agenda::{Agenda, Duty};

@@ -10,5 +10,4 @@
 
 pub mod io;
 pub mod outbox;
-pub mod packed_series;
 pub mod record;

@@ -10,7 +10,7 @@ use crate::access::rules::AccessRules;
 use crate::access::users::{Login, UnverifiedLogin};
 use crate::proxy::core::Core;
 use crate::proxy::source_stream::SourceStream;
-use crate::runtime::clock::DeadlineSlot;
+use crate::runtime::deadlines::DeadlineSlot;
 use crate::tls::server::name_of;
 use crate::wire::http::head::Head;
 use crate::wire::http::reply::Refusal;

@@ -17,7 +17,6 @@ use crate::election::group_state::{GroupRegistry, GroupState};
 use crate::election::source_state::SourceState;
 use crate::journal::io::summaries::{build_record, has_single_source};
 use crate::journal::io::writer::WriteWait;
-use crate::journal::packed_series::PackedSeries;
 use crate::journal::record::{Record, RecordContent};
 use crate::ledger::attempt::Attempt;
 use crate::ledger::group_ledger::Answer;
@@ -26,6 +25,7 @@ use crate::ledger::io::context::Moment;
 use crate::ledger::io::driver::{IntakeOutcome, LedgerDriver, Outgoing, Path};
 use crate::ledger::state::held::RequestId;
 use crate::wire::http::reply::Refusal;
+use crate::wire::remote_write::packed_series::PackedSeries;
 use crate::wire::remote_write::samples::{Alias, Reading};
 use crate::wire::remote_write::write_request::WriteRequest;
 

@@ -41,7 +41,7 @@ use crate::proxy::source_stream::{
     BodyUse, BufferSize, ReadBuffer, ReadError, ReadPool, SourceStream,
 };
 use crate::runtime::body_budget::BudgetShare;
-use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
+use crate::runtime::deadlines::{BusyOrIdleWait, DeadlineSlot};
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::endpoint::{SendContext, Traffic};
 use crate::wire::http::answer::RequestMethod;

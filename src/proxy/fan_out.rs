@@ -15,7 +15,7 @@ use crate::ledger::group_ledger::Answer;
 use crate::proxy::core::{ConfigSnapshot, Core};
 use crate::proxy::queueing::Appender;
 use crate::proxy::recipients::{Recipients, Sent};
-use crate::runtime::clock::DeadlineSlot;
+use crate::runtime::deadlines::DeadlineSlot;
 use crate::runtime::metrics::Counter;
 use crate::upstream::conflicts::Retrier;
 use crate::upstream::conn::UpstreamConn;

@@ -22,7 +22,7 @@ use crate::ledger::io::registry::LedgerHandle;
 use crate::proxy::commit::{Copied, Entry};
 use crate::proxy::core::Core;
 use crate::proxy::inheriting::InheritedBatch;
-use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot};
+use crate::runtime::deadlines::{BusyOrIdleWait, DeadlineSlot};
 use crate::runtime::metrics::Counter;
 use crate::runtime::pending_replies::PendingReply;
 use crate::upstream::endpoint::LastError;

@@ -8,7 +8,7 @@ use std::task::{Poll, Waker};
 
 use crate::base::time::Millis;
 use crate::runtime::alarm::Alarm;
-use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
+use crate::runtime::deadlines::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 
 /// Tasks that wait for their core to be woken, in arrival order and without duplicates.
 pub struct ParkedTasks {

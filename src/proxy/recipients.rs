@@ -15,7 +15,7 @@ use crate::election::group_state::GroupState;
 use crate::proxy::core::{ConfigSnapshot, Core};
 use crate::proxy::queueing::{Appender, Queueing};
 use crate::queue::io::handle::QueueHandle;
-use crate::runtime::clock::BusyOrIdleWait;
+use crate::runtime::deadlines::BusyOrIdleWait;
 use crate::upstream::conn::EndpointId;
 use crate::upstream::endpoint::{Ending, Recipient};
 use crate::upstream::outcome::{Outcome, Severity};

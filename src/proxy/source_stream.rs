@@ -26,7 +26,7 @@ use crate::base::limits::{
 use crate::base::time::Millis;
 use crate::proxy::core::Core;
 use crate::runtime::body_budget::BudgetShare;
-use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
+use crate::runtime::deadlines::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::runtime::race::unless;
 use crate::tls::fault::TlsFault;
 use crate::tls::session::{TlsSession, sealed_bytes_max};

@@ -6,6 +6,7 @@ pub mod body_budget;
 pub mod clock;
 pub mod copy_on_write;
 pub mod core_lock;
+pub mod deadlines;
 pub mod driver;
 pub mod log;
 pub mod metrics;

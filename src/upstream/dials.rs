@@ -11,7 +11,8 @@ use std::task::Poll;
 use monoio::net::TcpStream;
 
 use crate::base::time::Millis;
-use crate::runtime::clock::{BusyOrIdleWait, Clock, DeadlineSlot, Elapsed};
+use crate::runtime::clock::Clock;
+use crate::runtime::deadlines::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::runtime::driver::DriverKind;
 use crate::upstream::conn::{DirectWriteHandle, dial};
 
@@ -74,7 +75,7 @@ mod tests {
     use socket2::{Domain, Socket, Type};
 
     use super::*;
-    use crate::runtime::clock::Deadlines;
+    use crate::runtime::deadlines::Deadlines;
     use crate::runtime::driver::{self, DriverChoice};
 
     /// Returns a listener whose queue is full after one connection. It then ignores further ones.

@@ -19,7 +19,7 @@ use monoio::net::TcpStream;
 use crate::base::limits::{ERROR_BODY_DEADLINE, FIRST_READ_BYTES, LEADER_WAIT_TIMEOUT};
 use crate::base::text::{plain, shortened};
 use crate::base::time::Millis;
-use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
+use crate::runtime::deadlines::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::runtime::metrics::{AnswerClass, Counter};
 use crate::runtime::resolver::ResolvedAddresses;
 use crate::tls::ClientTls;

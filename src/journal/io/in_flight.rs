@@ -3,7 +3,7 @@
 //! The next process needs such a body only if this one ends before the answer, which takes
 //! milliseconds. So the file is written from its start again and again, and never flushed: its few
 //! pages reach the disk when the kernel writes them back, twice a minute. The
-//! [journal](super::hold_dir) then gets the request's [series](crate::journal::packed_series), or its
+//! [journal](super::hold_dir) then gets the request's [series](crate::wire::remote_write::packed_series), or its
 //! whole record if the answer is late.
 
 use std::collections::BTreeMap;
@@ -12,10 +12,10 @@ use std::ops::Range;
 
 use crate::base::source_key::SourceKey;
 use crate::base::time::Millis;
-use crate::journal::packed_series::PackedSeries;
 use crate::journal::record::{END, Record};
 use crate::queue::format::Salt;
 use crate::queue::io::disk::Disk;
+use crate::wire::remote_write::packed_series::PackedSeries;
 
 pub(super) const IN_FLIGHT_FILE: &str = "in-flight";
 /// No segment has this number.

@@ -12,7 +12,7 @@ use monoio::buf::{IoBuf, IoBufMut as _};
 use crate::base::limits::{ANSWER_DEADLINE, BUFFER_BYTES, LINGER_DEADLINE};
 use crate::election::source_state::SenderReaction;
 use crate::proxy::conn::{InboundRequest, NextStep, RequestError, SourceConn};
-use crate::runtime::clock::BusyOrIdleWait;
+use crate::runtime::deadlines::BusyOrIdleWait;
 use crate::runtime::metrics::{Counter, RequestOutcome};
 use crate::upstream::conn::UpstreamConn;
 use crate::upstream::exchange;

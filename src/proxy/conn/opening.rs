@@ -2,7 +2,7 @@
 
 use crate::base::limits::HEAD_DEADLINE;
 use crate::proxy::conn::{NextStep, RequestError, SourceConn};
-use crate::runtime::clock::{BusyOrIdleWait, Elapsed};
+use crate::runtime::deadlines::{BusyOrIdleWait, Elapsed};
 use crate::runtime::metrics::Counter;
 use crate::tls::fault::TlsFault;
 use crate::tls::session::TlsSession;

@@ -43,7 +43,7 @@ use crate::queue::io::reader::{QueuedRequest, ReadResult};
 use crate::queue::io::recovery::OpenError;
 use crate::queue::set_aside::AsideRecord;
 use crate::queue::settings::StoreSettings;
-use crate::runtime::clock::{BusyOrIdleWait, DeadlineSlot, Elapsed};
+use crate::runtime::deadlines::{BusyOrIdleWait, DeadlineSlot, Elapsed};
 use crate::runtime::metrics::{Counter, Counters};
 use crate::runtime::pending_replies::PendingReplies;
 use crate::wire::http::reply::Refusal;

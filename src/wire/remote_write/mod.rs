@@ -17,6 +17,7 @@ pub mod label_cache;
 pub mod label_text;
 pub mod labels;
 mod new_symbols;
+pub mod packed_series;
 pub mod points;
 pub mod protobuf;
 pub mod protocol;

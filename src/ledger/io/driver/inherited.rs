@@ -6,9 +6,9 @@ use super::{HeldBody, LedgerDriver, OtherHolder, SenderKind, SentElsewhere};
 use crate::base::limits::COPIES_DEADLINE;
 use crate::base::time::UnixMillis;
 use crate::election::source_state::SourceState;
-use crate::journal::packed_series::PackedSeries;
 use crate::ledger::io::context::Moment;
 use crate::ledger::rule::LedgerRole;
+use crate::wire::remote_write::packed_series::PackedSeries;
 use crate::wire::remote_write::samples::Reading;
 use crate::wire::remote_write::write_request::WriteRequest;
 

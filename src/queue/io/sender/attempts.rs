@@ -18,7 +18,7 @@ use crate::queue::io::notice::{Arrivals, QueueNotice};
 use crate::queue::io::sender::{FailedRecord, QueueSenderState};
 use crate::queue::set_aside::{AsideRecord, RecordAction};
 use crate::queue::settings::OnFull;
-use crate::runtime::clock::BusyOrIdleWait;
+use crate::runtime::deadlines::BusyOrIdleWait;
 use crate::runtime::metrics::Counter;
 use crate::upstream::endpoint::{Recipient, Waiting, WaitingPlace, waiting_by_source};
 use crate::upstream::outcome::Outcome;
