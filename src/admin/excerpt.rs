@@ -91,6 +91,7 @@ impl GroupOutline<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::seat_reader::SeatReader;
     use crate::admin::snapshot;
     use crate::base::time::{Millis, UnixMillis};
     use crate::election::group_state::GroupRegistry;
@@ -121,7 +122,8 @@ mod tests {
             ledgers.context.groups.attach(&name, &source, Weight(1), address).expect("room");
         }
         let at = Moment { now: Millis(0), unix_now: UnixMillis(0) };
-        let snapshot = snapshot::of_groups(&ledgers, &[], at);
+        let seats = SeatReader::new(&ledgers, &[], at.now).all().into();
+        let snapshot = snapshot::of_seats(seats, &ledgers.context, at);
         let mut outlines = Vec::from_iter(groups.map(|(group, severity, is_pinned)| {
             let seat = snapshot.seats.iter().find(|it| *it.name.group == *group.as_bytes());
             let gone = Component { name: "gone".into(), ..Component::default() };

@@ -16,7 +16,6 @@ use crate::election::source::GroupName;
 use crate::incidents::kind::Kind;
 use crate::incidents::loss_list::Loss;
 use crate::ledger::io::context::{LedgerContext, Moment};
-use crate::ledger::io::registry::LedgerRegistry;
 use crate::proxy::core::CoreHandle;
 use crate::runtime::log::local_time;
 use crate::runtime::metrics::AnswerClass;
@@ -65,12 +64,8 @@ pub fn of(state: &AdminState, extent: Extent) -> Snapshot {
     }
 }
 
-/// Reads the groups alone, and leaves the rest of the snapshot empty.
-pub fn of_groups(ledgers: &LedgerRegistry, endpoints: &[Arc<Endpoint>], at: Moment) -> Snapshot {
-    of_seats(Arc::new(SeatReader::new(ledgers, endpoints, at.now).all()), &ledgers.context, at)
-}
-
-fn of_seats(seats: Arc<Vec<Seat>>, context: &LedgerContext, at: Moment) -> Snapshot {
+/// Adds what is known of lost and retired groups to the seats, and leaves the rest of the snapshot empty.
+pub fn of_seats(seats: Arc<Vec<Seat>>, context: &LedgerContext, at: Moment) -> Snapshot {
     let (settings, now) = (context.settings.load(), at.now);
     // After a start, the groups of the last process get time to return.
     let lost = context.groups.lost_groups().into_iter();

@@ -384,6 +384,7 @@ fn why_standby(source: &Source, seat: &Seat, snapshot: &Snapshot) -> &'static st
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::seat_reader::SeatReader;
     use crate::admin::snapshot;
     use crate::election::group_state::GroupRegistry;
     use crate::election::group_view::Event;
@@ -409,8 +410,11 @@ mod tests {
         };
         let reason = |name: &str, now, change: &dyn Fn(&mut Seat)| {
             let at = Moment { now: Millis(now), unix_now: UnixMillis(0) };
-            let snapshot =
-                Snapshot { failback_delay: None, ..snapshot::of_groups(&ledgers, &[], at) };
+            let seats = SeatReader::new(&ledgers, &[], at.now).all().into();
+            let snapshot = Snapshot {
+                failback_delay: None,
+                ..snapshot::of_seats(seats, &ledgers.context, at)
+            };
             let mut seat = snapshot.seats[0].clone();
             change(&mut seat);
             let source = seat.sources.iter().find(|it| *it.name == *name).expect("it is attached");

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use highlander::admin::seat_reader::SeatReader;
 use highlander::admin::snapshot;
 use highlander::base::limits::{SETTLE_MAX, SOURCES_MAX};
 use highlander::base::time::{Millis, UnixMillis};
@@ -518,7 +519,8 @@ impl Node {
     /// Returns what the status says about senders and seats.
     pub fn findings(&self) -> Vec<Finding> {
         let at = self.moment();
-        let snapshot = snapshot::of_groups(&self.ledgers, &[], at);
+        let seats = SeatReader::new(&self.ledgers, &[], at.now).all().into();
+        let snapshot = snapshot::of_seats(seats, &self.ledgers.context, at);
         let mut all = senders::faults(&snapshot);
         let of_groups =
             Vec::from_iter(self.ledgers.context.values.all.lock_blocking().groups.doubts());
