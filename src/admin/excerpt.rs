@@ -107,7 +107,7 @@ mod tests {
     /// Returns the names of the groups that a query selects.
     fn selected(query: &str) -> Vec<String> {
         let groups = [
-            ("calm", None, false),
+            ("fine", None, false),
             ("lone", Some(Severity::Note), false),
             ("lossy", Some(Severity::Missing), false),
             ("steered", None, true),
@@ -142,10 +142,10 @@ mod tests {
 
     #[test]
     fn faults_come_first_then_pins_then_notes() {
-        assert_eq!(selected("groups=9"), ["lossy", "unwell", "steered", "lone", "calm", "Östlich"]);
+        assert_eq!(selected("groups=9"), ["lossy", "unwell", "steered", "lone", "fine", "Östlich"]);
         assert_eq!(selected("groups=2"), ["lossy", "unwell"]);
         assert!(selected("groups=0").is_empty());
-        assert_eq!(selected(""), ["calm", "lone", "lossy", "steered", "unwell", "Östlich"]);
+        assert_eq!(selected(""), ["fine", "lone", "lossy", "steered", "unwell", "Östlich"]);
     }
 
     #[test]
@@ -153,8 +153,8 @@ mod tests {
         assert_eq!(selected("filter=+LO+"), ["lone", "lossy"]);
         assert_eq!(selected("filter=lo&groups=1"), ["lossy"]);
         assert_eq!(selected("filter=%C3%B6st"), ["Östlich"]);
-        assert_eq!(selected("filter=team-4"), ["calm", "lone"]);
-        assert_eq!(selected("filter=calm-0"), ["calm"]);
+        assert_eq!(selected("filter=team-4"), ["fine", "lone"]);
+        assert_eq!(selected("filter=fine-0"), ["fine"]);
         assert_eq!(selected("filter=gone"), ["unwell"]);
         assert_eq!(selected("filter=pin"), ["steered"]);
         assert!(selected("filter=%FF").is_empty());

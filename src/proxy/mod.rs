@@ -23,7 +23,7 @@
 //! borrows its group's ledger through a [lock that no event loop sleeps
 //! on](crate::runtime::core_lock). `docs/architecture.md` describes all that the cores share.
 //!
-//! The [`ticker`] thread wakes the cores every 100 ms, and has the election check each group
+//! The [`ticker`] thread wakes the cores that are due, and has the election check each group
 //! against the history in its [`group_monitor`].
 //!
 //! # Where to find what

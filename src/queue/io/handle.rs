@@ -90,7 +90,7 @@ pub enum SkipScope {
     All,
 }
 
-/// Timeout of a skip request. The sender polls for them every 100 ms.
+/// Timeout of a skip request. The sender polls for them at least once a second.
 const SKIP_TIMEOUT: Millis = Millis(2_000);
 
 /// Wakes the queue's sender.
